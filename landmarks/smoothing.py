@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import nearest_rotation
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.landmarks.runs import find_runs
 from faceloom.landmarks.smirk.motion import EYELIDS, JAW, SmirkMotion
 from faceloom.landmarks.topology import EYES, LIPS
 
@@ -80,5 +81,4 @@ def _limit_gap(
 
 def _find_filterable_runs(has_face: NDArray[np.bool_]) -> list[slice]:
     """Return the runs of frames with a face that are long enough to filter."""
-    edges = np.flatnonzero(np.diff(np.concatenate([[False], has_face, [False]]).astype(np.int8)))
-    return [slice(start, stop) for start, stop in edges.reshape(-1, 2).tolist() if stop - start >= _WINDOW_FRAMES]
+    return [slice(start, stop) for start, stop in find_runs(has_face) if stop - start >= _WINDOW_FRAMES]

@@ -14,6 +14,8 @@ import google_crc32c
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath, location
@@ -36,6 +38,11 @@ _METADATA_PREFIX = "faceloom."
 
 class DamageError(Exception):
     """A file of a dataset is missing, or is not as it was written. The message names the file and, if known, the member."""
+
+
+def explain_damage(error: Exception, dataset: Path) -> UserError:
+    """Return an error for the user, which reports damage in ``dataset`` and recommends verifying it."""
+    return UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}")
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ import io
 import json
 import re
 import zlib
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
@@ -403,3 +403,12 @@ def _check_magic_bytes(name: str, value: Any) -> None:
     start, magic = _MAGIC_BYTES[name[name.rindex(".") :]]
     if bytes(value[start : start + len(magic)]) != magic:
         raise ValueError(f"{name}: the bytes do not start like a file of that kind")
+
+
+def get_audio_start_s(meta: Mapping[str, Any]) -> float:
+    """Return the time in the source at which a sample's audio begins, allowing for a correction of its sync.
+
+    Args:
+        meta: The sample's ``meta.json``.
+    """
+    return float(meta["pts_s"][0] - meta.get("audio_moved_ms", 0) / 1000)

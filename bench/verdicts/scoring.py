@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from bench.verdicts.labelling import Video
-from faceloom.curation.frames.spans import find_runs
+from faceloom.landmarks.runs import find_runs
 
 _STEP_S = 0.02
 _SHORTEST_S = 3.0

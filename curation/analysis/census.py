@@ -14,8 +14,9 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import head_boxes
 from faceloom.curation.frames.regions import is_inside
-from faceloom.curation.frames.spans import find_runs, find_tracked_spans
+from faceloom.curation.frames.spans import find_tracked_spans
 from faceloom.landmarks.landmarker import Box, Face, Region
+from faceloom.landmarks.runs import find_runs
 
 
 @dataclass(frozen=True)

@@ -21,10 +21,10 @@ from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
 from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.landmarker import Region
+from faceloom.landmarks.runs import find_runs
 
 NOT_ANALYSED = Rejected("not_analysed", 0.0, 1.0)
 """Stands in for a failed rule where a result is not stored and there is no footage. It never appears in a ledger."""

@@ -21,7 +21,6 @@ from faceloom.curation.character.likeness import face_hash
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.character.recognition import Recogniser
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
 from faceloom.curation.quality.quality import face_sharpness, measure_head_change, thumbnail
 from faceloom.curation.shots.shots import CutFinder, DissolveFinder
@@ -29,6 +28,7 @@ from faceloom.landmarks.geometry import CanonicalFace, iter_frame_chunks
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.landmarks.runs import find_runs
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S
 
 _EMBEDDINGS_PER_S = 2.0

@@ -17,7 +17,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import Neighbour
 from faceloom.curation.frames.changes import FrameChanges
 from faceloom.curation.frames.regions import to_frame_coordinates
-from faceloom.curation.frames.spans import find_runs, find_tracked_spans
+from faceloom.curation.frames.spans import find_tracked_spans
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.motion.replays import find_replays
 from faceloom.curation.overlays.overlays import ShotOverlays
@@ -26,6 +26,7 @@ from faceloom.curation.shots.rechecks import EditVerifier
 from faceloom.curation.shots.repeats import measure_freezes_s
 from faceloom.curation.shots.steps import FrameStepMaps
 from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.landmarks.runs import find_runs
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from itertools import pairwise
 import numpy as np
 
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SpeechFinder
-from faceloom.curation.frames.spans import find_runs
+from faceloom.landmarks.runs import find_runs
 
 _TICK_SAMPLES = 128
 """The number of samples over which one level is measured."""

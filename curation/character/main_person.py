@@ -10,8 +10,8 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.runs import find_runs
 from faceloom.landmarks.topology import CHIN, FOREHEAD
 
 

@@ -13,10 +13,11 @@ import numpy as np
 
 from faceloom.curation.character.config import CharacterConfig
 from faceloom.curation.frames.downscale import average_areas
-from faceloom.curation.frames.spans import find_enclosing_range, find_runs
+from faceloom.curation.frames.spans import find_enclosing_range
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.mediapipe.litert import load
+from faceloom.landmarks.runs import find_runs
 from faceloom.weights.models import model_path
 
 SEGMENTATION_FILE = "selfie_segmentation"

@@ -1,4 +1,4 @@
-"""Find spans of frames: runs of a flag, and spans in which a face is tracked without interruption.
+"""Find spans of frames, such as those in which a face is tracked without interruption.
 
 A span is a half-open ``(start, stop)`` pair of indices.
 """
@@ -6,12 +6,6 @@ A span is a half-open ``(start, stop)`` pair of indices.
 import itertools
 
 import numpy as np
-
-
-def find_runs(flags: np.ndarray) -> list[tuple[int, int]]:
-    """Return the maximal runs of True in ``flags``, as half-open ``(start, stop)`` pairs."""
-    edges = np.flatnonzero(np.diff(np.concatenate([[0], np.asarray(flags, np.int8), [0]])))
-    return [(int(start), int(stop)) for start, stop in zip(edges[::2], edges[1::2], strict=True)]
 
 
 def find_tracked_spans(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple[int, int]]:

@@ -17,9 +17,9 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges
-from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.landmarks.runs import find_runs
 
 _TURN_TESTS = (2.0, 0.58), (1.0, 0.68), (0.5, 0.8)
 """The tests for a turn. Each has the seconds that are compared on either side, and the minimum mean similarity."""

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.landmarks.landmarker import Box
+from faceloom.landmarks.runs import find_runs
 
 _STEP_S = 0.5
 """The initial time between the frames that are kept."""

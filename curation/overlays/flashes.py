@@ -9,8 +9,8 @@ import numpy as np
 import scipy
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
+from faceloom.landmarks.runs import find_runs
 
 _MIN_FLIP_LEVELS = 24.0
 """The minimum surprise of a cell that flips, in grey levels."""

@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.curation.overlays.lettering import box_to_slices, estimate_shift_px, find_text_background
 from faceloom.curation.overlays.text_networks import Line
@@ -26,6 +25,7 @@ from faceloom.curation.overlays.views import (
     correlate,
 )
 from faceloom.landmarks.landmarker import Box
+from faceloom.landmarks.runs import find_runs
 
 
 class TextOverlayFeatures(NamedTuple):

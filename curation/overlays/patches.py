@@ -13,11 +13,11 @@ from threading import Lock
 import cv2
 import numpy as np
 
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.quality.config import DINO_FILE
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.runs import find_runs
 from faceloom.weights.models import model_path
 from faceloom.weights.own import WeightsConfig
 

@@ -16,13 +16,13 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.subject_crop import SubjectCrop
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.motion.geometry import fit_poses_in_crop
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_size import blame_enlargement, choose_subject_crop, frame_subject
 from faceloom.curation.selection.framing import find_people_around
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.landmarks.runs import find_runs
 
 _OPTIMISTIC_ADJUSTMENTS = {
     "face_height_px": (1.05, 0.0),

@@ -11,7 +11,6 @@ import numpy as np
 
 from faceloom.curation.analysis.face_tracks import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
@@ -19,6 +18,7 @@ from faceloom.curation.selection.takes import choose_take_length, find_passing_r
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import is_tracked_well
 from faceloom.curation.selection.window_judge import WindowJudge
+from faceloom.landmarks.runs import find_runs
 from faceloom.shards.schema import FRAMES
 
 _STEP = 3

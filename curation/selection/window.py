@@ -10,7 +10,7 @@ from pydantic import Field, model_validator
 
 from faceloom.config import Section
 from faceloom.curation.character.config import CharacterConfig
-from faceloom.curation.frames.spans import find_runs
+from faceloom.landmarks.runs import find_runs
 from faceloom.shards.schema import FRAMES
 
 _MAX_WINDOW_FRAMES = 2048

@@ -16,10 +16,10 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.repeats import FrameRepeats
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.runs import find_runs
 
 _HEAD_MARGINS = np.array([-0.25, -0.4, 0.25, 0.2])
 """The offsets from a face box ``(x0, y0, x1, y1)`` to the box of the head, in face widths and heights."""

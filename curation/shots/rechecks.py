@@ -16,7 +16,6 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.shots.config import EditConfig
 from faceloom.curation.shots.edits import (
     compute_jump_scores,
@@ -29,6 +28,7 @@ from faceloom.curation.shots.jumps import MIN_JUMP_LOG_ODDS, fit_camera, predict
 from faceloom.curation.shots.repeats import FrameRepeats, estimate_unique_fps
 from faceloom.curation.shots.steps import DETAIL_CHANNEL, LIGHT_CHANNEL, RESIDUAL_CHANNEL, FrameStepMaps
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.runs import find_runs
 from faceloom.weights.own import WeightsConfig
 
 _MIN_CUT_LEVELS = 12.0

@@ -14,8 +14,8 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
-from faceloom.curation.frames.spans import find_runs
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.runs import find_runs
 
 _ACTIVE_CELL_FRACTION = 0.05
 """Motion is measured in this fraction of the cells, namely those that change most."""

@@ -28,10 +28,10 @@ from faceloom.curation.analysis.store.stored_rows import read_video_analyses
 from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.landmarks.runs import find_runs
 from faceloom.record_types import Row
 from faceloom.shards.contents.lookup import LedgerRowFinder
 from faceloom.shards.dataset import DatasetRecord

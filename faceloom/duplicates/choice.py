@@ -12,8 +12,8 @@ from itertools import chain
 from statistics import fmean
 
 import numpy as np
-import scipy
 
+from faceloom.duplicates.components import label_components
 from faceloom.duplicates.copies import Alignment, is_same_footage_in
 from faceloom.duplicates.tracks import SignatureTrack
 from faceloom.record_types import SourceName
@@ -145,8 +145,7 @@ def _group_connected_tracks(
     are ordered by track id.
     """
     a, b = np.array([alignment[:2] for alignment in alignments]).T
-    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(numbers) + 1,) * 2)
-    labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    labels = label_components(a, b, max(numbers) + 1)
     groups = defaultdict(list)
     for number in sorted(numbers, key=lambda number: tracks[number].track_id):
         groups[labels[number]].append(tracks[number])

@@ -9,11 +9,11 @@ its result. A small one is evaluated as a whole.
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import scipy
 
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.duplicates.choice import iter_copy_rows
+from faceloom.duplicates.components import label_components
 from faceloom.duplicates.copies import Alignment
 from faceloom.duplicates.recurrences import leave_out_repeats
 from faceloom.duplicates.search import MAX_TASKS, CopySearch
@@ -108,8 +108,7 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
         b = timed_rows[order[first[has_neighbour] + step]]
         edges.append(np.column_stack([a, b])[(entries[a] != entries[b]) & (is_aligned[a] | is_aligned[b])])
     a, b = np.concatenate(edges).T
-    graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (len(tracks),) * 2)
-    return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
+    return label_components(a, b, len(tracks))
 
 
 def _evaluate_families(tracks: pa.Table, global_alignments: Ints) -> pa.Table:

@@ -2,7 +2,8 @@
 
 import numpy as np
 import numpy.typing as npt
-import scipy
+
+from faceloom.duplicates.components import label_components
 
 _TILE_ROWS = 1 << 10
 """Similarities are computed in tiles to limit the memory. This is the number of embeddings along a tile's short side."""
@@ -40,9 +41,5 @@ def cluster_embeddings(persons: npt.NDArray[np.float16], min_similarity: float) 
             j = group[j + column]
             joins_groups = i != j
             if joins_groups.any():
-                edges = scipy.sparse.coo_array(
-                    (np.ones(np.count_nonzero(joins_groups), bool), (i[joins_groups], j[joins_groups])),
-                    (len(group), len(group)),
-                )
-                group = scipy.sparse.csgraph.connected_components(edges, directed=False)[1][group]
+                group = label_components(i[joins_groups], j[joins_groups], len(group))[group]
     return np.asarray(group, np.int64)

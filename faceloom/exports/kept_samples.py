@@ -9,18 +9,16 @@ from typing import Any
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source
-from faceloom.errors import UserError
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.speech import read_single_voice_transcripts
 from faceloom.exports.clips.takes import REFERENCE_META, KeptSample
 from faceloom.exports.updates.prompts import resolve_export_captions
-from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import index_path
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
-from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.index import DamageError, explain_damage, read_index
 from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
@@ -106,7 +104,7 @@ class KeptSampleReader:
                 clips.append(replace(kept_sample, cut_id=row.get(CUT_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
-            raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
+            raise explain_damage(error, dataset) from None
 
 
 def _assign_reference_samples(rows: list[dict[str, Any]], held_out: Collection[str]) -> dict[str, str]:

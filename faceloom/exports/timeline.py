@@ -59,13 +59,6 @@ def attach_curated_audio(sources: LastSourceCache, clip: Clip, probed: Probe, si
     return probed
 
 
-def get_sound_start_s(meta: dict[str, Any]) -> float:
-    """Return the time on the source's clock at which the audio for a sample's first frame starts, allowing for any sync
-    correction.
-    """
-    return float(meta["pts_s"][0] - meta.get("audio_moved_ms", 0) / 1000)
-
-
 def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
     """Return a sample's metadata with the times that its frames have in the probe.
 

@@ -29,7 +29,7 @@ from faceloom.shards.derivation.layer_plan import load_earlier_layer
 from faceloom.shards.derivation.samples import iter_base_samples, read_stored_field, whole_video
 from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH
+from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH, get_audio_start_s
 from faceloom.shards.video import decode_audio, decode_selected_frames
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 
@@ -165,7 +165,7 @@ class StoredWindow(Window):
 
     def audio_start_s(self) -> float:
         """Return the time in the source at which the sample's audio begins, allowing for a correction of its sync."""
-        return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)
+        return get_audio_start_s(self._meta)
 
     def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Return the frames at the indices ``at``. The first use decodes the whole video."""

@@ -24,9 +24,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import scipy
 
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.duplicates.components import label_components
 from faceloom.duplicates.copies import Link, find_links
 from faceloom.duplicates.groups import (
     MIN_SIMILARITY,
@@ -234,8 +234,7 @@ def _group_by_person(
         edges.append(np.column_stack([track_indices, cluster_labels + num_nodes]))
         num_nodes += int(cluster_labels.max(initial=-1)) + 1
     a, b = np.concatenate(edges).T
-    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
-    labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    labels = label_components(a, b, num_nodes)
 
     # Drop the extra nodes, and number the groups consecutively.
     return np.asarray(np.unique(labels[: len(tracks)], return_inverse=True)[1], np.int64)

@@ -19,10 +19,10 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import scipy
 
 from faceloom.array_types import Ints
 from faceloom.arrow.nulls import null_unless, null_where
+from faceloom.duplicates.components import label_components
 from faceloom.duplicates.copies import find_links
 from faceloom.duplicates.groups import codes_of, find_relations
 from faceloom.shards.format.tracks import get_track_ids
@@ -75,10 +75,11 @@ def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
     )
     links = _link_copies(root, rows.take(first_rows))
     source = codes_of(name_original_sources(rows))
+    linked_sources = source[first_rows[links]]
     return FootageGroups(
         source,
-        _label_components(links, len(first_rows))[track_of_row],
-        _label_components(source[first_rows[links]], int(source.max()) + 1)[source],
+        label_components(links[:, 0], links[:, 1], len(first_rows))[track_of_row],
+        label_components(linked_sources[:, 0], linked_sources[:, 1], int(source.max()) + 1)[source],
     )
 
 
@@ -146,7 +147,8 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
         codes = codes_of(pa.chunked_array([column.combine_chunks() for column in columns]))
         _, first_positions, value_indices = np.unique(codes, return_index=True, return_inverse=True)
         edges.append(np.column_stack([np.arange(len(codes)), first_positions[value_indices]]) % num_tracks)
-    return _label_components(np.concatenate(edges), num_tracks)
+    a, b = np.concatenate(edges).T
+    return label_components(a, b, num_tracks)
 
 
 def _link_copies(root: Path, tracks: pa.Table) -> Ints:
@@ -156,13 +158,6 @@ def _link_copies(root: Path, tracks: pa.Table) -> Ints:
     with gather_signatures([root], [get_track_ids(tracks)]) as (signatures, order):
         links = find_links(signatures, codes_of(qualify_with_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
-
-
-def _label_components(edges: Ints, num_nodes: int) -> Ints:
-    """Return the connected component of each node in an undirected graph with the given ``edges``, ``[M, 2]``."""
-    a, b = edges.T
-    graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
-    return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
 def _find_doubtful_pairs(group_of_track: Ints, people: pa.Table, source: Ints) -> Ints:

@@ -11,6 +11,7 @@ import numpy as np
 import scipy
 
 from faceloom.landmarks.body.skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
+from faceloom.landmarks.runs import find_runs
 
 _SURE_CONFIDENCE = 0.7
 """The confidence that a point must reach at least once during a run of frames to be shown in that run."""
@@ -61,7 +62,7 @@ def smooth_skeleton(
     # Smooth each point separately, over each run of observations in which it is shown.
     for index in range(POINTS):
         rest_hz, hz_per_speed = (_HEAD_HZ, _HEAD_HZ_PER_SPEED) if index in HEAD else (_BODY_HZ, _BODY_HZ_PER_SPEED)
-        for start, stop in find_true_runs(is_shown[:, index]):
+        for start, stop in find_runs(is_shown[:, index]):
             # Convert the run of observations to frames. It ends at its last observation, or at the end of the video if
             # no observation follows. Gaps that were filled have no usable position, so only found points are fitted.
             span = slice(start * stride, num_frames if stop == len(observations) else (stop - 1) * stride + 1)
@@ -130,10 +131,10 @@ def _decide_visibility(is_possible: np.ndarray, is_sure: np.ndarray, observation
     """
     is_shown = is_possible.copy()
     for column in is_shown.T:
-        for start, stop in find_true_runs(~column):
+        for start, stop in find_runs(~column):
             if start > 0 and stop < len(column) and stop - start <= _MAX_GAP_S * observations_per_s:
                 column[start:stop] = True
-        for start, stop in find_true_runs(column):
+        for start, stop in find_runs(column):
             if stop - start < min(_MIN_SHOWN_S * observations_per_s, len(column)):
                 column[start:stop] = False
     return _keep_confirmed_runs(is_shown, is_sure)
@@ -143,14 +144,9 @@ def _keep_confirmed_runs(is_possible: np.ndarray, is_sure: np.ndarray) -> np.nda
     """Keep the runs of True in each column of ``is_possible[N, P]`` in which ``is_sure[N, P]`` is ever true."""
     is_kept = np.zeros_like(is_possible)
     for index, column in enumerate(is_possible.T):
-        for start, stop in find_true_runs(column):
+        for start, stop in find_runs(column):
             is_kept[start:stop, index] = is_sure[start:stop, index].any()
     return is_kept
-
-
-def find_true_runs(flags: np.ndarray) -> list[list[int]]:
-    """Return the half-open ``[start, stop]`` indices of each run of True in a one-dimensional mask."""
-    return list(np.flatnonzero(np.diff(flags, prepend=False, append=False)).reshape(-1, 2).tolist())
 
 
 def _smooth_path(

@@ -21,8 +21,8 @@ import numpy as np
 
 from faceloom.landmarks.body.networks import BodyLandmarks, BodyModels, HandLandmarks, ImagePyramid, RotatedSquare
 from faceloom.landmarks.body.skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
-from faceloom.landmarks.body.smoothing import find_true_runs
 from faceloom.landmarks.landmarker import Box, Landmarker
+from faceloom.landmarks.runs import find_runs
 from faceloom.landmarks.topology import (
     LEFT_EAR,
     LEFT_EYE_INNER_CORNER,
@@ -276,7 +276,7 @@ def assemble_skeletons(observations: Sequence[SkeletonObservation]) -> np.ndarra
         -1, 2
     )
     for side in (0, 1):
-        for start, stop in find_true_runs(has_hand[:, side]):
+        for start, stop in find_runs(has_hand[:, side]):
             hands = [hand for observation in observations[start:stop] if (hand := observation.hands[side])]
             wrong_side_probability = abs(np.mean([hand.right for hand in hands]) - side)
             can_switch_side = (

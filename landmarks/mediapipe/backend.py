@@ -13,7 +13,8 @@ from faceloom.array_types import AnyFloats
 from faceloom.landmarks.geometry import CanonicalFace, MetricFace, iter_frame_chunks, metric_landmarks, reproject
 from faceloom.landmarks.record import POINTS, LandmarkRecord
 from faceloom.landmarks.retargeting.gaze import find_pupil_shifts, list_frames_near_first_yaw
-from faceloom.landmarks.retargeting.transfer import apply_expressions, matching_face, transfer_rotation
+from faceloom.landmarks.retargeting.neutral_face import match_expression
+from faceloom.landmarks.retargeting.transfer import apply_expressions, transfer_rotation
 from faceloom.landmarks.topology import EYES
 
 
@@ -67,7 +68,9 @@ def _transfer_motion_in_chunks(
     """
     # ``matched`` is the driving face with the reference's expression. ``apply_expressions`` adds each frame's
     # difference from it to the reference, and corrects the gaps between lips and lids.
-    matched = matching_face(driving_faces.points, driving_blendshapes, reference_blendshapes, reference_face.points[0])
+    matched = match_expression(
+        driving_faces.points, driving_blendshapes, reference_blendshapes, reference_face.points[0]
+    )
     # A reference that is a frame of the driving video needs no correction. Stored training latents are drawn from such
     # references, so their result must also stay the same to the byte.
     is_own_frame = bool((driving_blendshapes == reference_blendshapes).all(axis=1).any())

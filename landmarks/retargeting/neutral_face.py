@@ -42,13 +42,14 @@ the faces of two people are mostly above the second.
 
 
 def match_expression(
-    driving: AnyFloats, blendshapes: AnyFloats, target_blendshapes: AnyFloats, reference: AnyFloats | None
+    driving: AnyFloats, blendshapes: AnyFloats, target_blendshapes: AnyFloats, reference: AnyFloats | None = None
 ) -> NDArray[np.float64]:
     """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
 
-    This implements :func:`faceloom.landmarks.retargeting.transfer.matching_face`, which explains the weights. In short,
-    a frame's weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the mouth are
-    then replaced by means of the few frames that come nearest for each.
+    If a frame has exactly that expression, the result is that frame. Otherwise, the eyes and the mouth are each a mean
+    of the few frames that come nearest for that part. A broader mean would include an expression that the person holds
+    for long, and retargeting would then cancel it. The rest of the face is a mean with weights 1/d⁴ (Shepard 1968),
+    where d is the distance from a frame's blendshapes to the target. This evens out the noise and pose of single frames.
 
     Args:
         driving: The driving faces, ``[T, 478, 3]``.

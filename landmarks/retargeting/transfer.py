@@ -20,7 +20,6 @@ from numpy.typing import NDArray
 
 from faceloom.array_types import AnyFloats
 from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD
-from faceloom.landmarks.retargeting.neutral_face import match_expression
 from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, LIPS, MOUTH_CORNERS, Eye
 
 _SHUT_BLINK = 0.5
@@ -45,7 +44,7 @@ def apply_expressions(
 
     Args:
         driving: Any frames of the driving video, ``[T, 478, 3]``.
-        matched: The result of :func:`matching_face` for the whole driving video, ``[478, 3]``.
+        matched: The result of ``match_expression`` for the whole driving video, ``[478, 3]``.
         reference: The face to animate, ``[478, 3]``.
         reference_blendshapes: Its blendshapes, ``[52]``.
         is_own: Whether the reference is itself a frame of the driving video. The corrections of the jaw and of shut
@@ -73,26 +72,6 @@ def apply_expressions(
         iris_offset = driving[:, eye.iris, :2] - driving[:, eye.contour, :2].mean(axis=1, keepdims=True)
         points[:, eye.iris, :2] = points[:, eye.contour, :2].mean(axis=1, keepdims=True) + iris_offset @ iris_map
     return points
-
-
-def matching_face(
-    driving: AnyFloats, blendshapes: AnyFloats, wanted: AnyFloats, reference: AnyFloats | None = None
-) -> NDArray[np.float64]:
-    """Estimate how the driving face looks with a given expression, ``[478, 3]``.
-
-    If a frame has exactly that expression, the result is that frame. Otherwise, the eyes and the mouth are each a mean
-    of the few frames that come nearest for that part. A broader mean would include an expression that the person holds
-    for long, and retargeting would then cancel it. The rest of the face is a mean with weights 1/d⁴ (Shepard 1968),
-    which evens out the noise and pose of single frames.
-
-    Args:
-        driving: The driving faces, ``[T, 478, 3]``. The result is in the same space.
-        blendshapes: Their blendshapes, ``[T, 52]``.
-        wanted: The blendshapes of the expression to match, ``[52]``.
-        reference: The face that shows this expression, ``[478, 3]``. If it is given, the gap between its lips is
-            matched too.
-    """
-    return match_expression(driving, blendshapes, wanted, reference)
 
 
 def transfer_rotation(driving: AnyFloats, reference: AnyFloats) -> NDArray[np.float64]:

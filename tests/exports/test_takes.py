@@ -24,9 +24,9 @@ from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
-from faceloom.exports.timeline import get_sound_start_s
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.schema import get_audio_start_s
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from tests import videos
 from tests.e2e.command import SMALL_FACES
@@ -73,7 +73,7 @@ def correct_speech(folder, trainer, late_s):
     config = BuildRecipe(trainer, "take", size, overrides=[*SMALL_FACES, *limits]).make_config()
     ((decision, draft),) = FaceWork(config).decide(Clip("set", "talk", str(path)))
     assert draft is not None, decision.outcome
-    return get_sound_start_s(draft.meta) - draft.meta["pts_s"][0]
+    return get_audio_start_s(draft.meta) - draft.meta["pts_s"][0]
 
 
 def test_real_speech_that_is_out_of_sync_ends_within_one_frame(tmp_path):

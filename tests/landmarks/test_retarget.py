@@ -9,7 +9,8 @@ from scipy.spatial.transform import Rotation
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.retargeting.transfer import apparent_rotation, apply_expressions, matching_face, ray_rotation
+from faceloom.landmarks.retargeting.neutral_face import match_expression
+from faceloom.landmarks.retargeting.transfer import apparent_rotation, apply_expressions, ray_rotation
 from faceloom.landmarks.topology import RIGHT_EYE
 from tests.landmarks.conftest import Detections
 from tests.landmarks.posed_faces import HEIGHT, WIDTH, pose_of, record_of
@@ -22,7 +23,7 @@ INNER_LIPS = ((13, 14), (82, 87), (81, 178), (80, 88), (191, 95), (312, 317), (3
 
 
 def transfer_expression(driving, driving_blendshapes, reference, reference_blendshapes):
-    matched = matching_face(driving, driving_blendshapes, reference_blendshapes, reference)
+    matched = match_expression(driving, driving_blendshapes, reference_blendshapes, reference)
     return apply_expressions(driving, matched, reference, reference_blendshapes)
 
 
@@ -80,7 +81,7 @@ def test_a_portrait_with_shut_eyes_opens_them_with_the_driver() -> None:
     wanted = np.zeros(52)
     wanted[10] = 0.9  # eyeBlinkRight
     moved = transfer_expression(driving, shapes, asleep, wanted)
-    matched = matching_face(driving, shapes, wanted, asleep)
+    matched = match_expression(driving, shapes, wanted, asleep)
     wider = np.linalg.norm(asleep[33] - asleep[133]) / np.linalg.norm(np.subtract(*matched[[33, 133]]))
     ours, theirs = moved[:, 159] - moved[:, 145], driving[:, 159] - driving[:, 145]
     np.testing.assert_allclose(ours, theirs * wider, rtol=1e-6)
@@ -118,8 +119,8 @@ def test_the_iris_keeps_its_place_in_an_eye_of_another_size() -> None:
 
 def test_the_matching_face_is_the_frame_that_wears_the_wanted_expression() -> None:
     driving, shapes = talking(HEAD, 6), rng.uniform(0, 1, (6, 52))
-    np.testing.assert_allclose(matching_face(driving, shapes, shapes[4]), driving[4], atol=1e-9)
-    between = matching_face(driving, shapes, shapes[4] + 0.3)
+    np.testing.assert_allclose(match_expression(driving, shapes, shapes[4]), driving[4], atol=1e-9)
+    between = match_expression(driving, shapes, shapes[4] + 0.3)
     assert np.abs(between - driving[4]).max() > 1e-3
 
 
@@ -127,7 +128,7 @@ def test_the_neutral_coefficient_does_not_count_as_expression() -> None:
     driving, shapes = talking(HEAD, 4), rng.uniform(0, 1, (4, 52))
     wanted = shapes[1].copy()
     wanted[0] += 5
-    np.testing.assert_allclose(matching_face(driving, shapes, wanted), driving[1], atol=1e-9)
+    np.testing.assert_allclose(match_expression(driving, shapes, wanted), driving[1], atol=1e-9)
 
 
 def test_frames_without_a_face_are_left_out_and_stay_empty() -> None:

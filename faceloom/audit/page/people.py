@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page.fields import SampleFieldReader
+from faceloom.audit.page.stills import encode_square
 from faceloom.shards.contents.ledger_table import BLOCK_COLUMN
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.source_identity import SourceNames
@@ -211,8 +212,4 @@ def _decode_jpeg(jpeg: bytes) -> np.ndarray | None:
 
 def _encode_portrait(square: np.ndarray) -> str:
     """Resize a square BGR image to the portrait size, and return it as a base64 JPEG."""
-    interpolation = cv2.INTER_AREA if len(square) > _PORTRAIT_PX else cv2.INTER_CUBIC
-    portrait = cv2.resize(square, (_PORTRAIT_PX, _PORTRAIT_PX), interpolation=interpolation)
-    return base64.b64encode(
-        cv2.imencode(".jpg", portrait, [cv2.IMWRITE_JPEG_QUALITY, _JPEG_QUALITY])[1].tobytes()
-    ).decode("ascii")
+    return base64.b64encode(encode_square(square, _PORTRAIT_PX, _JPEG_QUALITY)).decode("ascii")

@@ -235,6 +235,13 @@ def crop_thumbnail(frame: np.ndarray, crop: ThumbnailCrop | None) -> bytes:
     return encode_thumbnail(region, _MAX_SQUARE_SIDE_PX if size[0] == size[1] else _MAX_SIDE_PX)
 
 
+def encode_square(square_bgr: np.ndarray, side_px: int, quality: int) -> bytes:
+    """Resize a square BGR image, and encode it as a JPEG."""
+    interpolation = cv2.INTER_AREA if len(square_bgr) > side_px else cv2.INTER_CUBIC
+    resized = cv2.resize(square_bgr, (side_px, side_px), interpolation=interpolation)
+    return cv2.imencode(".jpg", resized, [cv2.IMWRITE_JPEG_QUALITY, quality])[1].tobytes()
+
+
 def encode_thumbnail(frame: np.ndarray, longest_px: int = _MAX_SIDE_PX) -> bytes:
     """Return a uint8 RGB frame ``[H, W, 3]`` as a JPEG, scaled down so that no side exceeds ``longest_px``."""
     scale = min(1.0, longest_px / max(frame.shape[:2]))

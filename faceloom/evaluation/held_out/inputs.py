@@ -19,14 +19,14 @@ import cv2
 
 from faceloom.errors import UserError
 from faceloom.evaluation.pairs import VIDEOS, Pair, list_files_by_stem
-from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.originals import register_evaluation
 from faceloom.people.sources import list_people_by_source
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.index import DamageError
+from faceloom.shards.index import DamageError, explain_damage
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples
 from faceloom.shards.schema import CLIP_ID, FRAMES
@@ -120,7 +120,7 @@ def write_inputs(
                 write_atomic(portrait_path, cv2.imencode(".png", decode_video(video_bytes)[0, ..., ::-1])[1].tobytes())
                 write_atomic(driving_path, video_bytes)
     except DamageError as error:
-        raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
+        raise explain_damage(error, dataset) from None
     return pair_names
 
 

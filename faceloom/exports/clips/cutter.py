@@ -54,7 +54,6 @@ from faceloom.exports.timeline import (
     UnfitError,
     align_meta_times,
     attach_curated_audio,
-    get_sound_start_s,
     match_curated_format,
     shown_frames,
     window_of,
@@ -62,7 +61,7 @@ from faceloom.exports.timeline import (
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.index import DamageError
-from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.shards.schema import HEIGHT, WIDTH, get_audio_start_s
 from faceloom.storage.location import location
 from faceloom.storage.transfers import Attempts, StorageConfig, upload
 from faceloom.storage.urls import is_remote
@@ -244,7 +243,7 @@ class ClipCutter:
         frames = row.get("frames", self.lengths[-1])
         meta = long_enough(sample_meta, target.fps, self.lengths[-1])
         prompted_clip = judge_voices(kept_sample, meta)
-        start_s = get_sound_start_s(meta)
+        start_s = get_audio_start_s(meta)
         voice = self._find_voice_reference(kept_sample, start_s, frames)
 
         # Copy the clip's own files back into place.

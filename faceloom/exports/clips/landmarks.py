@@ -16,7 +16,6 @@ import numpy as np
 from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.crop.planes import Picture
-from faceloom.curation.frames.spans import find_runs
 from faceloom.exports.clips.faces import compute_mesh_boxes
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.target import ClipPart
@@ -26,6 +25,7 @@ from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Landmarker
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord, interpolate_missing
+from faceloom.landmarks.runs import find_runs
 from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.mp4 import Mp4Writer
 from faceloom.weights.node_models import bring_to_node

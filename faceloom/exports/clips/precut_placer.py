@@ -21,8 +21,9 @@ from faceloom.exports.clips.takes import Cut, KeptSample
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.targets.shapes import long_enough
-from faceloom.exports.timeline import UnfitError, get_sound_start_s
+from faceloom.exports.timeline import UnfitError
 from faceloom.shards.index import DamageError
+from faceloom.shards.schema import get_audio_start_s
 from faceloom.storage.whole_files import map_blocks
 
 _WAITING_MESSAGE = "waits to be cut from its source"
@@ -147,7 +148,7 @@ class _PrecutTaker(ClipCutter):
         # person's voice in that span. An export with precuts has no voice references.
         meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
         prompted_clip = with_prompt(
-            judge_voices(kept_sample, meta), self.target, get_sound_start_s(meta), precut.frames, has_voice=False
+            judge_voices(kept_sample, meta), self.target, get_audio_start_s(meta), precut.frames, has_voice=False
         )
         if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_sample))) is None:
             return None

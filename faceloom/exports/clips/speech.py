@@ -7,17 +7,14 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from faceloom.curation.audio.transcript import Transcript
-from faceloom.errors import UserError
 from faceloom.exports.prompts.words import read_transcripts
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.targets.target import Target
-from faceloom.exports.timeline import get_sound_start_s
 from faceloom.features.other_voices import find_other_voices
-from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
-from faceloom.shards.schema import decode_field
+from faceloom.shards.index import DamageError, explain_damage, read_field, read_index
+from faceloom.shards.schema import decode_field, get_audio_start_s
 
 
 def read_single_voice_transcripts(dataset: Path, block: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
@@ -58,8 +55,8 @@ def read_clip_speech(
             # cutter does. It has `other_voice` if somebody else is heard there.
             meta = long_enough(sample_meta, target.fps, target.count_written_frames(lengths[-1]))
             if not meta.get("other_voice"):
-                start_s = get_sound_start_s(meta)
+                start_s = get_audio_start_s(meta)
                 speech_by_id[clip_id] = transcript.between(start_s, start_s + frames_by_id[clip_id] / target.fps)
     except (DamageError, KeyError) as error:
-        raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
+        raise explain_damage(error, dataset) from None
     return speech_by_id

@@ -19,11 +19,11 @@ from faceloom.exports.clips.drivers import Driver
 from faceloom.exports.clips.file_reuse import ClipFileChecksums
 from faceloom.exports.reference_origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
 from faceloom.exports.states import ClipExportState
-from faceloom.exports.timeline import get_sound_start_s, read_interpolated_frames
+from faceloom.exports.timeline import read_interpolated_frames
 from faceloom.runtime.failures import Failure
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import Entry, read_field
-from faceloom.shards.schema import decode_field
+from faceloom.shards.schema import decode_field, get_audio_start_s
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
@@ -116,7 +116,7 @@ class ClipCutSpec:
     @property
     def sound_start_s(self) -> float:
         """The time on the source's clock at which the audio for the first frame starts."""
-        return get_sound_start_s(self.meta)
+        return get_audio_start_s(self.meta)
 
     def read(
         self, fps: int, *, interpolate: bool, quick: bool, needs_rgb: bool, rough_every: int = 0

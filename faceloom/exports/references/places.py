@@ -12,10 +12,10 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import scipy
 
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
+from faceloom.duplicates.components import label_components
 from faceloom.shards.format.tracks import get_track_ids
 
 PEOPLE_COLUMNS = ["clip_id", "dataset", "source_key", "t0_s", "t1_s", "track", "person", "sure"]
@@ -82,10 +82,7 @@ def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Ints:
     # values.
     key, row = np.nonzero(codes >= 0)
     num_nodes = num_rows * (len(keys) + 1)
-    edges = scipy.sparse.coo_array(
-        (np.ones(len(row), bool), (row, (key + 1) * num_rows + codes[key, row])), (num_nodes, num_nodes)
-    )
-    return np.asarray(scipy.sparse.csgraph.connected_components(edges, directed=False)[1][:num_rows], np.int64)
+    return label_components(row, (key + 1) * num_rows + codes[key, row], num_nodes)[:num_rows]
 
 
 def _number_shots(people: pa.Table) -> Ints:

@@ -11,10 +11,10 @@ place, and returns the numbers of those that remain.
 from dataclasses import dataclass
 
 import numpy as np
-import scipy
 from numpy.typing import NDArray
 
 from faceloom.array_types import Ints
+from faceloom.duplicates.components import label_components
 from faceloom.people.clustering.groups import FaceTrackClusters
 from faceloom.people.clustering.linkage import run_average_linkage
 
@@ -145,12 +145,11 @@ def cluster_incrementally(
 
 def _merge_linked_face_tracks(clusters: FaceTrackClusters, pairs: Ints) -> None:
     """Merge the face tracks that ``pairs`` connect, directly or through others. Each must still be a cluster of its own."""
-    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(clusters.sizes),) * 2)
     linked_face_tracks = np.flatnonzero(np.bincount(pairs.ravel()))
     merge_clusters(
         clusters,
         linked_face_tracks,
-        scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked_face_tracks],
+        label_components(pairs[:, 0], pairs[:, 1], len(clusters.sizes))[linked_face_tracks],
     )
 
 

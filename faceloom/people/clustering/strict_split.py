@@ -14,6 +14,7 @@ import numpy as np
 import scipy
 
 from faceloom.array_types import Floats32, Ints
+from faceloom.duplicates.components import label_components
 from faceloom.people.clustering.doubts import SURE_LIMIT_FRACTION, IdentityDoubts, measure_own_cluster_distances
 from faceloom.people.clustering.evidence import factorize_files
 from faceloom.people.clustering.grouping import merge_clusters
@@ -65,8 +66,7 @@ def split_clusters_strictly(
             _pair_face_tracks_by_label(cluster_of_face_track, known_person),
         ]
     )
-    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_face_tracks, num_face_tracks))
-    piece_of_face_track = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    piece_of_face_track = label_components(pairs[:, 0], pairs[:, 1], num_face_tracks)
     # Only the clear face tracks of a piece count for its distances. The others follow them.
     parts = FaceTrackClusters(face_tracks.embeddings, NO_PAIRS, np.full(num_face_tracks, -1))
     merge_clusters(parts, clear_face_tracks, piece_of_face_track[clear_face_tracks])

@@ -12,7 +12,7 @@ from typing import Any, get_args
 import cv2
 import numpy as np
 
-from faceloom.audit.page.stills import encode_thumbnail
+from faceloom.audit.page.stills import encode_square, encode_thumbnail
 from faceloom.audit.sources import format_error_note
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
@@ -288,7 +288,7 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
     top_left, bottom_right = np.reshape(face, (2, 2)) * frame_wh
     side = int(np.clip(_PORTRAIT_FACE_SCALE * max(bottom_right - top_left), 1, min(frame_wh)))
     x, y = np.clip((top_left + bottom_right - side) / 2, 0, frame_wh - side).astype(int)
-    return _encode_portrait(frame[y : y + side, x : x + side, ::-1])
+    return encode_square(frame[y : y + side, x : x + side, ::-1], _PORTRAIT_PX, _PORTRAIT_JPEG_QUALITY)
 
 
 def _make_portrait_from_sample(lookup: MediaLookup, sample_id: str) -> bytes:
@@ -298,14 +298,7 @@ def _make_portrait_from_sample(lookup: MediaLookup, sample_id: str) -> bytes:
     face = cv2.imdecode(np.frombuffer(lookup.read_sample_field("face.jpg", sample_id), np.uint8), cv2.IMREAD_COLOR)
     if face is None:
         raise UserError("the face image stored with the sample is not a valid JPEG")
-    return _encode_portrait(face)
-
-
-def _encode_portrait(square_bgr: np.ndarray) -> bytes:
-    """Resize a square BGR image to :data:`_PORTRAIT_PX`, and encode it as a JPEG."""
-    interpolation = cv2.INTER_AREA if len(square_bgr) > _PORTRAIT_PX else cv2.INTER_CUBIC
-    resized = cv2.resize(square_bgr, (_PORTRAIT_PX, _PORTRAIT_PX), interpolation=interpolation)
-    return bytes(cv2.imencode(".jpg", resized, [cv2.IMWRITE_JPEG_QUALITY, _PORTRAIT_JPEG_QUALITY])[1])
+    return encode_square(face, _PORTRAIT_PX, _PORTRAIT_JPEG_QUALITY)
 
 
 def _select_frames(

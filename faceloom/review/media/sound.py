@@ -21,10 +21,11 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.shapes import long_enough
-from faceloom.exports.timeline import UnfitError, align_meta_times, get_sound_start_s, shown_frames
+from faceloom.exports.timeline import UnfitError, align_meta_times, shown_frames
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
+from faceloom.shards.schema import get_audio_start_s
 from faceloom.video.audio.voice_reader import list_voice_sources, read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import SourceChangedError, VideoError
@@ -71,7 +72,7 @@ def read_export_audio(lookup: MediaLookup, duration_s: float) -> np.ndarray | No
         with suppress(*_AUDIO_ERRORS):
             return _read_source_audio(lookup, clip_meta, duration_s)
         return read_file_audio(
-            lookup.copy_sample_video(), get_sound_start_s(clip_meta) - get_sound_start_s(sample_meta), duration_s
+            lookup.copy_sample_video(), get_audio_start_s(clip_meta) - get_audio_start_s(sample_meta), duration_s
         )
     return None
 
@@ -126,4 +127,4 @@ def _read_source_audio(lookup: MediaLookup, meta: dict[str, Any], duration_s: fl
         probed = lookup.with_audio_file(probed)
         if probed.audio_file is None or Path(probed.audio_file.path).stat().st_size != meta["audio_file_bytes"]:
             raise SourceChangedError
-    return read_voice_audio(probed, voice_source, get_sound_start_s(meta), duration_s)
+    return read_voice_audio(probed, voice_source, get_audio_start_s(meta), duration_s)

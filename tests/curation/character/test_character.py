@@ -14,8 +14,9 @@ from faceloom.curation.character.main_person import (
     find_contested_frames,
     is_second_character_tolerated,
 )
-from faceloom.curation.frames.spans import find_runs, find_tracked_spans
+from faceloom.curation.frames.spans import find_tracked_spans
 from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.runs import find_runs
 
 CONFIG = CharacterConfig()
 FRAME_AREA = 1920 * 1080

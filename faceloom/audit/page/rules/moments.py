@@ -37,7 +37,6 @@ from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.store.stored_rows import read_video_analyses
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.frames.spans import find_runs
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.motion.statistics import pose_ratio
 from faceloom.curation.rules.display import RuleCurve
@@ -47,6 +46,7 @@ from faceloom.curation.selection.candidates import Candidate
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.head_pose import fit_as_seen
+from faceloom.landmarks.runs import find_runs
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.record_types import Row
 from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable
