@@ -115,16 +115,6 @@ def sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
     return np.arange(start, stop, round(fps / LOOKS_PER_S))
 
 
-def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFinder") -> float:
-    """Return the fraction of ``frames`` that show a hand in front of the face.
-
-    Args:
-        frames: T images, each uint8 RGB ``[H, W, 3]``.
-        points: The face's landmarks, ``[T, 478, 3]``, normalised to the frame.
-    """
-    return _count_frames_with_hand(frames, points, finder) / len(points)
-
-
 def _count_frames_with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: "HandFinder") -> int:
     """Count the frames that show a hand in front of the face, whose normalised landmarks are ``points[T, 478, 3]``."""
     return sum(

@@ -71,8 +71,6 @@ def list_stored_fields(root: str) -> list[str]:
             path = folder / index_of(file)
             fields += [entry.field for entry in parse_index(path, read_bytes(path)).entries]
 
-        # `flow.json` is not listed, because readers merge it into `meta.json`.
-        added_fields = [field for layer in layer_names(folder) for field in ADDED_LAYERS.get(layer, ())]
-        fields += [field for field in added_fields if field != "flow.json"]
+        fields += [field for layer in layer_names(folder) for field in ADDED_LAYERS.get(layer, ())]
         fields += [array.name for array in list_dataset_arrays(folder)]
     return list(dict.fromkeys(fields))

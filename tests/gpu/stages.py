@@ -23,6 +23,7 @@ from faceloom.training.validation.validator import Validation
 from tests.gpu.fake_cuda import CUDA, GIB, fake_tensors, loaded
 from tests.gpu.fake_cuda.ranks import fake_ranks
 from tests.gpu.real_size import BLOCKS, GRID, batch, with_blocks, with_vae
+from tests.training.validation.videos import write_videos
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ class Trial:
         with with_blocks(self.blocks), with_vae(), no_video, self._begun() as (stage, world, watch):
             validation = Validation(config, _OneClip(self.settings), SCHEDULER, world, stage.dtype, out)
             validation.losses(stage.model)
-            assert validation.videos(stage.model, 0)
+            assert write_videos(validation, stage.model, 0)
             return watch.take()
 
     @contextmanager

@@ -99,18 +99,6 @@ class Flops:
         guider_factor = 3 if any(map(trained, self.guider_parameters)) else 1
         return 2 * all_weight_flops + trained_weight_flops + 3 * self.attention + guider_factor * self.guider
 
-    def recomputed(self, trained: Callable[[str], bool], *, blocks: bool | Literal["selective"]) -> int:
-        """Return the operations that the backward pass repeats to save memory. They take time, but do not count towards
-        MFU.
-
-        Args:
-            trained: Returns whether the parameter with the given name is trained. A trained guider is always recomputed.
-            blocks: Whether the transformer blocks are recomputed. With ``selective``, they do not repeat their attention.
-        """
-        # The two booleans serve as fractions of 0 or 1: whether the blocks keep their attention, and whether they keep
-        # everything.
-        return self.count_recomputed(trained, not blocks or blocks == "selective", not blocks)
-
     def count_recomputed(
         self, trained: Callable[[str], bool], attention_fraction: float, everything_fraction: float
     ) -> int:

@@ -49,7 +49,7 @@ for it.
 
 
 class Validation:
-    """Validates a model that may be sharded over the ranks. All ranks must call :meth:`losses` and :meth:`videos`
+    """Validates a model that may be sharded over the ranks. All ranks must call :meth:`losses` and :meth:`measure_all`
     together.
 
     The samples are divided among the ranks. FSDP requires all ranks to call the model equally often, so a rank that has
@@ -129,18 +129,6 @@ class Validation:
             **{f"held_out/t{timestep:04d}": loss for timestep, loss in zip(timesteps, timestep_means, strict=True)},
             **{f"held_out_other_{name}": mean for name, mean in zip(swapped_names, means[1:], strict=True)},
         }
-
-    def videos(self, model: nn.Module, step: int) -> list[Path]:
-        """Generate the first held-out samples from noise, and write ``validation/step-NNNNNNNN/ID.mp4`` for each.
-
-        A video shows side by side the reference image, the landmarks as the model sees them (decoded latents, or the
-        drawings that its guider encodes), the true video and the generated one. The noise is the same every time. On a
-        GPU, the VAE decodes in tiles.
-
-        Returns:
-            The paths of the videos that this rank wrote. Each rank writes those of its own samples.
-        """
-        return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
     def measure_all(
         self, model: nn.Module, step: int, uses_indices: Sequence[int], other_person_indices: Mapping[int, int]
@@ -250,7 +238,11 @@ class Validation:
     def _generate_videos(
         self, model: nn.Module, step: int, other_person_index: int | None
     ) -> Iterator[tuple[Path, int, dict[str, np.ndarray]]]:
-        """Generate this rank's videos, without writing them.
+        """Generate this rank's videos from noise, without writing them.
+
+        A video shows side by side the reference image, the landmarks as the model sees them (decoded latents, or the
+        drawings that its guider encodes), the true video and the generated one. The noise is the same every time. On a
+        GPU, the VAE decodes in tiles.
 
         Args:
             other_person_index: If not None, the index of a sample that drives sample 0's portrait in one more video.

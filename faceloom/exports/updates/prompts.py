@@ -260,7 +260,7 @@ def _rebuild_prompts(
     num_frames_by_id = {row["clip_id"]: row.get("frames") or target.count_written_frames(lengths[-1]) for row in rows}
     transcripts = read_clip_speech(dataset, block, target, lengths, num_frames_by_id)
     new_rows = {}
-    ids_with_music = find_music(dataset, block) if target.speech else set()
+    ids_with_music = find_music(dataset, block)
     for row in rows:
         caption = captions[row["clip_id"]]
         transcript = None if row.get("silence") else transcripts.get(row["clip_id"])
