@@ -51,15 +51,19 @@ def list_original_states(config: Mapping[str, Any]) -> list[str]:
 
 
 def read_derivatives_by_kind(root: Path, kind: Kind) -> Iterator[Derivative]:
-    """Yield a dataset's derivative entries of one kind.
+    """Yield a dataset's readable derivative entries of one kind."""
+    return (entry for entry in iter_readable_derivatives(root) if entry.kind == kind)
+
+
+def iter_readable_derivatives(root: Path) -> Iterator[Derivative]:
+    """Yield a dataset's derivative entries.
 
     Unreadable entries are skipped silently, because ``verify`` and takedowns report them.
     """
     with suppress(*UNREADABLE):
         for file in list_derivative_files(root):
             with suppress(*UNREADABLE):
-                if (entry := read_derivative(file)).kind == kind:
-                    yield entry
+                yield read_derivative(file)
 
 
 def find_datasets(places: Iterable[Path], states: Collection[str | None]) -> DatasetsByPath:

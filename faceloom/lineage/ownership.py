@@ -9,14 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.lineage.originals import UNREADABLE, list_state_ids
+from faceloom.lineage.originals import UNREADABLE, iter_readable_derivatives, list_state_ids
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.side_tables.derivatives import (
     Derivative,
     is_near,
-    list_derivative_files,
-    read_derivative,
     read_derivatives,
 )
 from faceloom.storage.location import location
@@ -30,7 +28,7 @@ class UnknownOwnerError(UserError):
 
 def read_source_entries(dataset: Path) -> list[Derivative]:
     """Return the readable entries of a dataset that point to the datasets from which it was repacked or built."""
-    return [entry for entry in _read_entries(dataset) if entry.kind in ("original", "origin")]
+    return [entry for entry in iter_readable_derivatives(dataset) if entry.kind in ("original", "origin")]
 
 
 def find_other_owner(
@@ -109,13 +107,3 @@ def _has_entry(dataset: Path, path: Path) -> bool:
         and (entry.path == str(path) if is_remote(path) else resolve(path) in entry.list_candidate_paths(dataset))
         for entry in read_derivatives(dataset)
     )
-
-
-def _read_entries(dataset: Path) -> list[Derivative]:
-    """Return the entries of a dataset that can be read."""
-    entries = []
-    with suppress(*UNREADABLE):
-        for file in list_derivative_files(dataset):
-            with suppress(*UNREADABLE):
-                entries.append(read_derivative(file))
-    return entries
