@@ -6,8 +6,8 @@ import sys
 
 _READING_COMMANDS = {"status", "verify", "people", "explain"}
 """The commands that run no code of the user."""
-_QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "build"}
-"""The commands that often do little more than import, so that garbage collections are a large part of their time."""
+_QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "build", "encode"}
+"""The commands that often do little more than import, so that pandas and garbage collections are much of their time."""
 
 
 def main() -> None:
@@ -21,9 +21,12 @@ def main() -> None:
         # Pydantic would read the metadata of every installed package, to find plug-ins that only a user's code needs.
         os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")
     if command in _QUICK_COMMANDS:
+        from faceloom.arrow.pandas_check import skip_pandas_check
         from faceloom.host.garbage_collection import skip_futile_collections
 
         skip_futile_collections()
+        if "--help" not in sys.argv:
+            skip_pandas_check()
     from faceloom.cli import main as run
     from faceloom.host.forking import allow_forks
 

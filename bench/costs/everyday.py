@@ -28,7 +28,9 @@ from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 
 _HERE = Path(__file__).parents[2]
 _BUILD = "build {footage} --out talks --set flow.model=none --set face.encoder=none"
-_TARGETS = ("folder", "webdataset", "musubi", "videox-fun:infinitetalk", "latentsync", "musetalk")
+_TARGETS = ("folder", "webdataset", "musubi", "videox-fun:infinitetalk")
+_LIP_SYNC_TARGETS = ("latentsync", "musetalk")
+"""These need longer clips than the samples of the default build."""
 _COMMANDS = {
     "help": "--help",
     "doctor": "doctor --json",
@@ -61,6 +63,7 @@ _COMMANDS = {
     "measure": "measure talks --measure {checkout}/examples/own_measure.py:Brightness",
     "encode": "encode talks --set codec.codec=pixels",
     **{f"export-clips {name}": f"export-clips talks --for {name} --out clips" for name in _TARGETS},
+    **{f"build {name}": f"build {{footage}} --for {name} --out other --reuse talks" for name in _LIP_SYNC_TARGETS},
 }
 _TRAIN = "train --data previews --config preview --set stages.joint.steps=40"
 _ANIMATE = "animate --checkpoint model --portrait portrait.png --driving {footage}/{video}"

@@ -19,7 +19,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions, read_decisions
@@ -85,7 +84,7 @@ def read_stills(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
     remedy = "delete it, and run `build` again with the same --stills"
     stills = read_dataset_table(root, STILLS_NAME, remedy=remedy, advice=STILLS_ADVICE)
-    return make_empty_table(SCHEMA) if stills is None else stills
+    return SCHEMA.empty_table() if stills is None else stills
 
 
 def write_stills(root: Path, stills: pa.Table) -> None:

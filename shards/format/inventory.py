@@ -231,7 +231,7 @@ def read_dataset_table(
     try:
         if (source := open_dataset_file(root, file, repair, advice, columns)) is None:
             return None
-        with pq.ParquetFile(source, page_checksum_verification=True) as parquet:  # `pq.read_table` imports pandas.
+        with pq.ParquetFile(source, page_checksum_verification=True) as parquet:
             table = parquet.read(columns)
         if missing_columns := set(columns or ()) - set(table.column_names):
             raise pa.ArrowInvalid(f"it has no column {min(missing_columns)}")

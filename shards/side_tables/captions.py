@@ -15,7 +15,6 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable, may_have_catalogue
 from faceloom.shards.dataset import DatasetRecord, block_name
@@ -47,7 +46,7 @@ SCHEMA = pa.schema(
 )
 COLUMNS = ("caption", "caption_from")
 """The columns that are joined to the ledger."""
-NO_CAPTIONS = make_empty_table(pa.schema((name, pa.string()) for name in SCHEMA.names))
+NO_CAPTIONS = pa.schema((name, pa.string()) for name in SCHEMA.names).empty_table()
 """An empty table of captions. Unlike in :data:`SCHEMA`, its columns are nullable."""
 _UNKNOWN_VERSION = "unknown"
 """The version that every block gets if the folder of captions cannot be listed."""

@@ -18,7 +18,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_table
 from faceloom.shards.format.tracks import get_track_ids
@@ -111,7 +110,7 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
     """
     remedy = f"delete it, and run: faceloom people {quote_path(root)}"
     people = read_dataset_table(root, PEOPLE_NAME, remedy=remedy, repair=PEOPLE_REPAIR_COMMAND, columns=columns)
-    return make_empty_table(SCHEMA).select(columns or SCHEMA.names) if people is None else people
+    return SCHEMA.empty_table().select(columns or SCHEMA.names) if people is None else people
 
 
 def make_face_track_keys(people: pa.Table) -> pa.Array:

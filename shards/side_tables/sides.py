@@ -10,7 +10,6 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.errors import UserError
 from faceloom.shards.format.inventory import open_dataset_file
 from faceloom.shards.format.leases import lease_for_writing
@@ -37,7 +36,7 @@ def read_split_sides(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is damaged."""
     try:
         if (source := open_dataset_file(root, SIDES_NAME)) is None:
-            return make_empty_table(SCHEMA)
+            return SCHEMA.empty_table()
         return pq.read_table(source, columns=SCHEMA.names, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(

@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.arrow.empty_tables import make_empty_table
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_table
 from faceloom.storage.whole_files import write_table
@@ -41,7 +40,7 @@ def read_copies(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
     remedy = f"delete it, and run: faceloom copies {quote_path(root)}"
     copies = read_dataset_table(root, COPIES_NAME, remedy=remedy, repair=COPIES_REPAIR_COMMAND)
-    return make_empty_table(SCHEMA) if copies is None else copies
+    return SCHEMA.empty_table() if copies is None else copies
 
 
 def write_copies(root: Path, copies: pa.Table, base: str = "") -> None:

@@ -55,6 +55,18 @@ except SystemExit as end:
     assert not end.code
 """
 
+PANDAS_MEASURE = """
+import pandas as pd
+import pyarrow as pa
+from faceloom import Measure
+
+assert pa.table(pd.DataFrame({"level": [1.0, None]}))["level"].null_count == 1
+
+class Dark(Measure):
+    def __call__(self, window):
+        return {}
+"""
+
 
 @pytest.fixture(scope="module")
 def libraries():
@@ -91,8 +103,23 @@ def test_a_command_imports_only_its_libraries(list_modules, libraries, line):
     imported = list_modules(RUN_COMMAND, *shlex.split(line))
     assert "pyarrow" in imported
     assert name_packages(libraries, imported) - ALLOWED[line] == set()
-    if line.startswith("verify"):  # PyArrow imports pandas once it converts a Python value, which the others need.
-        assert "pandas" not in imported
+
+
+@pytest.mark.parametrize(
+    "line", ["status finished", "verify finished", "people finished", "explain finished third.mp4"]
+)
+def test_a_quick_command_does_not_import_pandas(list_modules, line):
+    entry_point = RUN_COMMAND.replace("faceloom.cli", "faceloom.__main__").replace("main(sys.argv[1:])", "main()")
+    imported = list_modules(entry_point, *shlex.split(line))
+    assert ("pyarrow" in imported, "pandas" in imported) == (True, False)
+
+
+def test_a_users_measure_can_pass_pandas_objects_to_pyarrow(list_modules, tmp_path):
+    (tmp_path / "dark.py").write_text(PANDAS_MEASURE)
+    list_modules(
+        "from faceloom.arrow.pandas_check import skip_pandas_check; skip_pandas_check()\n"
+        "from faceloom.curation.measure.loading.code import find_measure_class; find_measure_class('dark.py:Dark')"
+    )
 
 
 def test_a_build_with_nothing_new_imports_no_code_that_does_the_work(list_modules, libraries):

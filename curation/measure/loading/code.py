@@ -21,6 +21,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
 
+from faceloom.arrow.pandas_check import restore_pandas_check
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -65,6 +66,7 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
         class_name = ""
     if spec not in builtins:
         restore_collections()
+        restore_pandas_check()
     earlier_names = set(sys.modules)
     with watch_foreign_code():
         module = _import_measure_module(module_or_file, label, builtins)
