@@ -98,7 +98,7 @@ class TrackedFace:
         # a panel.
         changes, cells_region = self.changes.crop_to_panel(self.census.panel)
 
-        # `place[:2] * 2` repeats the tuple, which gives the offset (x, y, x, y) for a box.
+        # `cells_region[:2] * 2` repeats the tuple, which gives the offset (x, y, x, y) for a box.
         face_boxes = self.per_frame.boxes - cells_region[:2] * 2 if cells_region else self.per_frame.boxes
         return to_frame_coordinates(find_passers(changes, self.sampling.times_s, face_boxes), cells_region)
 

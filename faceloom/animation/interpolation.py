@@ -1,6 +1,6 @@
 """Raise the frame rate of an animation above the model's own, by interpolating frames with optical flow.
 
-This module computes the timing. :func:`interpolated`, which it re-exports, computes the frames.
+This module computes the timing. :func:`faceloom.video.interpolation.interpolated` computes the frames.
 """
 
 from dataclasses import replace
