@@ -29,6 +29,6 @@ def weave(pictures: np.ndarray, pairs: np.ndarray, bottom_first: bool = False) -
 
 
 def find_segments(path: Path) -> Sequence[SourceSegment]:
-    """The parts of the whole file, with their combing."""
+    """The segments of the whole file, with their combing."""
     segments = split_into_segments(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
     return InterlacingCheck(segments, AnalysisStore("talk"), decomb=True).deinterlace_segments()

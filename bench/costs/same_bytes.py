@@ -38,7 +38,7 @@ _TINY_FLOW = "--set flow.model=raft-small --set flow.scale=0.2 --set flow.iterat
 _WHISPER = "--set measures.transcript.model=openai/whisper-tiny"
 _CURATE = "curate --manifest manifest.parquet --out dataset"
 _BUILD = f"build {_VIDEOS} --out out"
-# Short pieces, so that videos of less than a minute are cut, too.
+# Short segments, so that videos of less than a minute are cut, too.
 _PLAIN = f"{_BUILD} --set flow.model=none --set face.encoder=patches --set video.piece_s=10"
 
 

@@ -99,7 +99,7 @@ def same_bytes(one: Path, other: Path) -> bool:
 
 
 def foresight(table: Path, build: Path) -> str:
-    """How the samples in the ``table`` of ``what-if`` compare with those of ``build``, by source time and lane."""
+    """How the samples in the ``table`` of ``what-if`` compare with those of ``build``, by source time and face track."""
     with table.open() as file:
         rows = [row for row in csv.DictReader(file) if row["fate"] != "gone"]
     named = {(float(row["t0_s"]), float(row["t1_s"]), int(row["lane"])): bool(row["unseen"]) for row in rows}

@@ -4,7 +4,7 @@
 
 The real ``faceloom build`` runs on a Ray cluster of three raylets with one CPU each, all on this machine. It curates the
 clips in blocks of two, with two face workers, one flow worker and the cheapest flow. Some clips show two people, and are
-cut into pieces. Up to six times per run, SIGKILL hits a worker, a node's raylet (with or without a replacement), the driver
+cut into segments. Up to six times per run, SIGKILL hits a worker, a node's raylet (with or without a replacement), the driver
 (which is restarted), or the driver and the whole cluster. The seed fixes what is killed and when; which clip and
 instruction that hits varies.
 
@@ -217,7 +217,7 @@ class Attack:
     def __init__(self, cluster: Raylets, manifest: Path, seed: int) -> None:
         self._cluster = cluster
         self._manifest = manifest
-        self._blocks = 2 * open_manifest(manifest).clips  # at most: a clip has up to two pieces
+        self._blocks = 2 * open_manifest(manifest).clips  # at most: a clip has up to two segments
         self._random = random.Random(seed)
 
     def carry_out(self, trial: Trial, shots: list[Shot]) -> None:

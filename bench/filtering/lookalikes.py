@@ -4,20 +4,21 @@
     python -m bench.lookalikes --photos lfw --work DIR [--half 1]
     python -m bench.lookalikes --trial 100000
 
-Somebody shares an id if any of their lanes is in one with somebody else's. Recall is as in bench.people; "with doubts" also
-counts the pairs in which one lane may be the other's person, as a takedown does. Intervals are Wilson's, at 95 %. People
-share ids in pairs, so an interval counts two people as one observation.
+Somebody shares an id if any of their face tracks is in one with somebody else's. Recall is as in bench.people; "with
+doubts" also counts the pairs in which one face track may be the other's person, as a takedown does. Intervals are
+Wilson's, at 95 %. People share ids in pairs, so an interval counts two people as one observation.
 
 --makers: a build of the videos of bench.verdicts, whose labels give the skin tones. Nobody is in the videos of two makers.
-The build needs only lanes, so `--set character.min_face_px=5000 --set overlays.find=false` saves most of its time.
+The build needs only face tracks, so `--set character.min_face_px=5000 --set overlays.find=false` saves most of its time.
 
 --photos: as in bench.people, with up to three photos of each person. Tone is the median L* on nose, cheeks and chin, averaged
 over a person's photos. Outside a studio it also measures the light. `--half` takes every second person; the limits were
 chosen on half 0 of Labeled Faces in the Wild.
 
---trial: made-up embeddings, with two good lanes in two sources for each person. People are normally distributed, and scaled
-so that a given share of the pairs of strangers' lanes is within the limit. The typical half is that nearer to the mean.
-A person's two lanes are about 0.3 apart. Grouping and draw are those of a build and a repack, without their files.
+--trial: made-up embeddings, with two good face tracks in two sources for each person. People are normally distributed,
+and scaled so that a given share of the pairs of strangers' face tracks is within the limit. The typical half is that
+nearer to the mean. A person's two face tracks are about 0.3 apart. Grouping and draw are those of a build and a repack,
+without their files.
 """
 
 import argparse
@@ -47,7 +48,7 @@ _OWN_DISTANCE, _HELD_OUT = 0.3, 0.02
 
 
 def find_shared(truth: np.ndarray, found: np.ndarray) -> np.ndarray:
-    """For each lane, whether its id in ``found`` has lanes of another number in ``truth``."""
+    """For each face track, whether its id in ``found`` has face tracks of another number in ``truth``."""
     return np.asarray(np.bincount(np.unique(np.column_stack([found, truth]), axis=0)[:, 0])[found] > 1)
 
 

@@ -8,11 +8,11 @@ Precision is the share of pairs in one group that show one person. Recall is the
 in one group. Each table has a row for several limits; the default's is marked. bench.lookalikes counts wrong merges.
 
 --footage: videos are built into DIR first. Without labels, it writes contact sheets and DIR/labels.csv. Fill in the column
-`label` with a name for each person, and run the same command again. Lanes without a label do not count.
+`label` with a name for each person, and run the same command again. Face tracks without a label do not count.
 
---photos: each use is one set. A photo's person is its folder, or else its name up to the first underscore. Each photo is a
-good lane of its own source, though it has only one frame. A set's people are split in halves; the limit that is best for one
-half is tried on the other.
+--photos: each use is one set. A photo's person is its folder, or else its name up to the first underscore. Each photo is
+a good face track of its own source, though it has only one frame. A set's people are split in halves; the limit that is
+best for one half is tried on the other.
 
 --scale: all of `find_people`, from the files of a made-up dataset. A tenth of the tracks are of one person. The others'
 people have ten on average. Each video has 50 tracks, two at a time, and a fifth of all are poor.
@@ -109,7 +109,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
 
 
 def _sheets(dataset: Path, face_tracks: FaceTrackEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
-    """The best view of each lane, group by group, with its row in the table and its group."""
+    """The best view of each face track, group by group, with its row in the table and its group."""
     from faceloom.curation.ledger import read_ledger
     from faceloom.video.frame_reader import FrameReader
     from faceloom.video.probe import probe
@@ -175,7 +175,7 @@ def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) 
 
 
 def make_face_tracks(embeddings: np.ndarray) -> FaceTrackEmbeddings:
-    """Good lanes with these ``embeddings[N, D]``, each in a source of its own."""
+    """Good face tracks with these ``embeddings[N, D]``, each in a source of its own."""
     count = len(embeddings)
     same = {
         "dataset": "set",
@@ -212,7 +212,7 @@ def photos(folders: Sequence[Path], work: Path) -> None:
 
 
 def _made_up_videos(count: int) -> Iterator[list[dict]]:
-    """The lanes of each video. Two of one person are about 0.2 apart, or 0.36 in two videos; two people 0.8."""
+    """The face tracks of each video. Two of one person are about 0.2 apart, or 0.36 in two videos; two people 0.8."""
     random = np.random.default_rng(0)
     # Like real embeddings, people vary in some directions much more than in others.
     scale = np.exp(-np.arange(128) / 40)
@@ -248,7 +248,7 @@ def _made_up_videos(count: int) -> Iterator[list[dict]]:
 
 
 def _write_made_up(root: Path, count: int) -> None:
-    """A dataset with only what grouping reads. Each lane's true person is in ``best_s``."""
+    """A dataset with only what grouping reads. Each face track's true person is in ``best_s``."""
     from faceloom.curation.ledger import SCHEMA
 
     (root / LEDGER_FOLDER).mkdir()

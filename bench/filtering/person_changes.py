@@ -124,7 +124,7 @@ _JOINS: dict[str, Join] = {
 
 
 def analyse(path: Path, tools: FaceTools, config: CurationConfig) -> list[AnalysedFaceTrack]:
-    """Return the lanes of a video: one for each person in each shot."""
+    """Return the face tracks of a video: one for each person in each shot."""
     clip = Clip("bench", path.name, str(path))
     clock = StepClock()
     (segment,) = split_into_segments(clip, probe(clip.path), config.video)

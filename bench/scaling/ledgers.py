@@ -8,7 +8,7 @@ no videos and no shards, so the page has no previews. Ten million rows take 5.4 
 - curate: each row is a source, as with the defaults of `curate`.
 - build: every second was tried. A source has about 70 rows, most of them samples, and 120 stretches. `faceloom measure`
   has added a number and three texts, one of which differs in every sample, and `faceloom copies` has grouped the tracks.
-- shuffled: like build, but the pieces of a source are spread over the whole ledger.
+- shuffled: like build, but the segments of a source are spread over the whole ledger.
 
 `what-if` lowers the limit of yaw to 35 degrees, and writes the list of clips that move. Each command runs once, in a new
 process. Its CPU time is user and system time, children included; its memory is the peak resident set of the largest

@@ -134,7 +134,7 @@ class Bench:
     shards: int
 
     def job(self, contender: Contender, job: str, **options: Any) -> Any:
-        """Run one job of a contender's script in a fresh process (``bench.peers.measure``) and return its result."""
+        """Run one job of a contender's script in a fresh process (``bench.scaling.peers.measure``) and return its result."""
         out = self.root / "result.json"
         folder = self.root / contender.files
         flags = {"folder": folder, "samples": self.samples, "out": out} | options

@@ -95,7 +95,7 @@ def _project_time(request: BuildRequest, hours: int, nodes: int) -> Generator[st
 def _project_mib(small: Run, large: Run, load: overhead.RunSize) -> float:
     """The peak grows with the files until curation ends, and beyond that with the samples.
 
-    In small builds, fixed buffers hide the latter. So it counts at least as the largest table: the lanes, for stills.
+    In small builds, fixed buffers hide the latter. So it counts at least as the largest table: the face tracks, for stills.
     """
     early, late = (
         (pick(large["peak_mib"]) - pick(small["peak_mib"])) / (large["samples"] - small["samples"])

@@ -3,7 +3,7 @@
     python -m bench.verdicts.ablation FOOTAGE --out FOLDER [--labels FOLDER] [--try NAME A.B=C ...]
 
 The settings are those of ``build --for musubi --frames auto``, but nothing is encoded, and long videos are not cut into
-pieces. ``--try`` adds a row with other limits; the networks and their weights stay the default ones. FOLDER keeps the
+segments. ``--try`` adds a row with other limits; the networks and their weights stay the default ones. FOLDER keeps the
 verdicts by the names of video and row, so the same command resumes. Take a new one after changing code or a row's settings.
 """
 

@@ -70,7 +70,7 @@ def _read_crop(meta: dict) -> tuple[float, float, float, float]:
 def _find_cuts_s(clip: Clip, tables: VideoTables, config: CurationConfig) -> Iterator[float]:
     """The starts of shots, and the places where the largest face's track begins again."""
     for source, segment in iter_stored_results(tables, SEGMENTS):
-        if segment.statistics.get(SKIPPED_KEY):  # Its lanes are groups of sparse detections, not shots.
+        if segment.statistics.get(SKIPPED_KEY):  # Its face tracks are groups of sparse detections, not shots.
             continue
         store = AnalysisStore(clip.clip_id, source, tables, footage=False)
         shots = (

@@ -80,7 +80,7 @@ def made_up_ledger(rows: int, seed: int = 0, datasets: int = 3, all_statistics: 
 
 
 def with_stretches(ledger: pa.Table, each: int, seed: int = 0) -> pa.Table:
-    """The ``ledger`` in which every clip that has not failed has ``each`` stretches of 1 to 8 s, in two lanes.
+    """The ``ledger`` in which every clip that has not failed has ``each`` stretches of 1 to 8 s, in two face tracks.
 
     The first is the clip's sample, if it was kept. The others are rejected by random rules, with random values.
     """
@@ -113,9 +113,9 @@ def with_stretches(ledger: pa.Table, each: int, seed: int = 0) -> pa.Table:
 
 
 def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
-    """A ledger as ``faceloom build`` writes it: sources in pieces of a minute, with a row for each sample.
+    """A ledger as ``faceloom build`` writes it: sources in segments of a minute, with a row for each sample.
 
-    A kept piece has about eight samples of two people, each followed by a rejected stretch. Some people are named.
+    A kept segment has about eight samples of two people, each followed by a rejected stretch. Some people are named.
     """
     rng = np.random.default_rng(seed)
     made = made_up_ledger(rows, seed)
@@ -239,7 +239,7 @@ def add_columns(root: Path) -> None:
 
 
 def add_people(root: Path, people: int) -> None:
-    """Write a lane for nine of ten tracks, of so many ``people``. Every third person has a name."""
+    """Write nine of ten tracks as face tracks of so many ``people``. Every third person has a name."""
     with pq.ParquetWriter(root / PEOPLE_NAME, PEOPLE_SCHEMA) as writer:
         for block in range(DatasetRecord.load(root).manifest.blocks):
             rows = pq.read_table(

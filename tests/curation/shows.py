@@ -10,7 +10,7 @@ FACES = {None: None, 0: (0.1, 0.2, 0.3, 0.6), 1: (0.6, 0.2, 0.8, 0.6), 2: (0.4, 
 
 
 def show(clip, *told):
-    """The rows of ``clip``, given as lane, start, end, and "kept" or a rule."""
+    """The rows of ``clip``, given as face track, start, end, and "kept" or a rule."""
     stretches, rows = [], []
     for face_track, t0_s, t1_s, what in told:
         when, face = (face_track, float(t0_s), float(t1_s)), FACES[face_track]

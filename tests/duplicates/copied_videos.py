@@ -47,7 +47,7 @@ def video(name, shows=(0, 12), windows=(0.5,), *, of=TALK, px=300, fps=30, rejec
 
 
 def built(root, *videos, keep="best", replays=True):
-    """A dataset with a part for each video, after the search. If there is one already, it has grown."""
+    """A dataset with a block for each video, after the search. If there is one already, it has grown."""
     continues = (DatasetRecord.load(root).checksum,) if (root / RECORD_NAME).exists() else ()
     record = ledgers.write_whole_dataset(root, [rows for rows, _ in videos])
     manifest = record.manifest.of(record.manifest.sha256, 0, 1, (1,) * len(videos))

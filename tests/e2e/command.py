@@ -123,7 +123,7 @@ def curate_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
 
 
 def build_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
-    """The arguments of a cheap ``faceloom build`` with pieces of one window, the same for all runs that are compared."""
+    """The arguments of a cheap ``faceloom build`` with segments of one window, the same for all runs that are compared."""
     chosen = (*CHEAP_SETTINGS, *SMALL_FACES, "video.piece_s=4", "face.encoder=patches")
     return ("build", manifest, "--out", out, *(argument for setting in chosen for argument in ("--set", setting)))
 

@@ -31,7 +31,7 @@ ONE_WORKER = ("--set", "run.workers=1")
 
 @pytest.fixture(scope="session")
 def base(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Three samples in parts 0 and 2; part 1 has none."""
+    """Three samples in blocks 0 and 2; block 1 has none."""
     root = tmp_path_factory.mktemp("to-encode") / "dataset"
     write_base(root, [(True, True), (False, False), (False, True)])
     return root

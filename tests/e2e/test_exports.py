@@ -18,7 +18,7 @@ def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_p
     assert len({row["video"] for row in rows}) == 2
 
     whole = tree(out)
-    (out / rows[1]["video"]).write_bytes(b"cut short")  # as if the run had died before it committed this part
+    (out / rows[1]["video"]).write_bytes(b"cut short")  # as if the run had died before it committed this block
     (out / "outcomes/part-00001.parquet").unlink()
     faceloom(*command)
     assert tree(out) == whole

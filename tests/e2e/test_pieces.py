@@ -1,4 +1,4 @@
-"""A remote source in pieces, with the defaults of ``build``."""
+"""A remote source in segments, with the defaults of ``build``."""
 
 import pytest
 

@@ -41,7 +41,7 @@ BLOCK_BY_BLOCK = ("--set", "run.held_mib=1")
 
 @pytest.fixture(scope="module")
 def people(footage: dict[str, Clip], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A manifest that makes three blocks in a build: two men in two pieces, one man, and clips that give nothing."""
+    """A manifest that makes three blocks in a build: two men in two segments, one man, and clips that give nothing."""
     path = tmp_path_factory.mktemp("people") / "manifest.parquet"
     men = Clip("test", "two_men.mp4", str(fetched.model("demo/two_men.mp4")))
     write_manifest([men, *(footage[name] for name in ("talking_man.mp4", "too_short.mp4", "cut_short.mp4"))], path)

@@ -26,7 +26,7 @@ SHORTER = sets("window.frames=36", "motion.max_roll_deg=35")
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    """Two pieces of a man who tilts his head further than this build allows. Returns footage, build and what it said."""
+    """Two segments of a man who tilts his head further than this build allows. Returns footage, build and what it said."""
     folder = tmp_path_factory.mktemp("reuse")
     (footage := folder / "footage").mkdir()
     long_man(folder, 2).rename(footage / "man.mp4")
@@ -59,7 +59,7 @@ def test_a_second_cut_is_foreseen_survives_a_kill_and_has_the_bytes_of_a_fresh_b
     second = ("build", footage, "--out", tmp_path / "new", *CHEAP, *SHORTER, "--reuse", build)
     kill_at([None], second, tmp_path / "new/dataset", "ledger/*.parquet")
     faceloom(*second)
-    # Windows of 36 frames would give other pieces than those that were analysed.
+    # Windows of 36 frames would give other segments than those that were analysed.
     faceloom("build", footage, "--out", tmp_path / "fresh", *CHEAP, *SHORTER, *sets("video.piece_frames=49"))
 
     assert tree(tmp_path / "new/dataset") == tree(tmp_path / "fresh/dataset")

@@ -19,7 +19,7 @@ from tests.e2e.conftest import long_man
 
 pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).resolve().parents[2]
-# The long video is cut into pieces, as a video over 60 s is by default. It plays forwards and backwards.
+# The long video is cut into segments, as a video over 60 s is by default. It plays forwards and backwards.
 SETTINGS = (
     *CHEAP_SETTINGS,
     *SMALL_FACES,

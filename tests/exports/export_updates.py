@@ -98,7 +98,7 @@ def speaking(root, footage, *blocks, **options):
 
 
 def three(root, footage, trainer="musubi", frames=9):
-    """A dataset, its export, and the ids of its clips, of which the last is in a part of its own."""
+    """A dataset, its export, and the ids of its clips, of which the last is in a block of its own."""
     samples = Sample("a", 2), Sample("b", size=coded_footage.SQUARE), Sample("c")
     dataset = speaking(root, footage, samples[:2], samples[2:], with_people=False)
     export(dataset, trainer, frames)

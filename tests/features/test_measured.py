@@ -1,4 +1,4 @@
-"""Reading a measure part by part."""
+"""Reading a measure block by block."""
 
 from unittest.mock import patch
 

@@ -224,7 +224,7 @@ repack.repack(Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[4]))
 
 def test_a_killed_repack_leaves_no_dataset_and_may_be_run_again(source: Path, tmp_path: Path) -> None:
     repack(source, tmp_path / "whole", 4)
-    # Killed in the base, killed in the layer with more and smaller shards, then whole: two parts of two layers.
+    # Killed in the base, killed in the layer with more and smaller shards, then whole: two blocks of two layers.
     for calls, size, status in ((1, 4, 9), (9, 1, 9), (4, 4, 0)):
         command = [sys.executable, "-c", REPACK_AND_DIE, str(source), str(tmp_path / "new"), str(calls), str(size)]
         assert subprocess.run(command, check=False).returncode == status

@@ -22,7 +22,7 @@ def pairs_in(*labels):
 
 
 def found(root, *videos, reused=None, **settings):
-    """The rows by source, second and lane, such as ``talk 6 0``."""
+    """The rows by source, second and face track, such as ``talk 6 0``."""
     find_people(embedded_dataset(root, *videos, **settings), reused=[reused] if reused else [])
     return rows_of(root)
 

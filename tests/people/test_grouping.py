@@ -1,4 +1,4 @@
-"""The grouping, against SciPy's average linkage over all pairs, and on more lanes than one cell of the index holds."""
+"""The grouping, against SciPy's average linkage over all pairs, and on more face tracks than one cell of the index holds."""
 
 import numpy as np
 import scipy

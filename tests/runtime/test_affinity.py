@@ -14,7 +14,7 @@ from faceloom.runtime.progress import Progress
 
 
 class Simulation:
-    """Stands in for Ray, the clock and the procedure. An item is a source and the number of a piece."""
+    """Stands in for Ray, the clock and the procedure. An item is a source and the number of a segment."""
 
     def __init__(self, monkeypatch, nodes, workers, kept=None):
         self.names, self.workers = [f"node {number}" for number in range(nodes)], nodes * workers

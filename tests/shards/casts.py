@@ -13,7 +13,7 @@ from tests.curation.ledgers import decided, write_whole_dataset
 
 @dataclass(frozen=True)
 class Role:
-    """A lane with ``samples`` of 4 s, and then ``lost_s`` that are rejected. Without a ``person``, the table lacks it."""
+    """A face track with ``samples`` of 4 s, and then a rejected ``lost_s``. Without a ``person``, the table lacks it."""
 
     person: str | None
     t0_s: float = 0.0
@@ -27,7 +27,7 @@ class Role:
 
 
 def scene(source, *roles, path=None, empty=(), dataset="set", **fields):
-    """The rows of a clip in the ledger, and its lanes. ``empty`` is a span in which nobody is seen."""
+    """The rows of a clip in the ledger, and its face tracks. ``empty`` is a span in which nobody is seen."""
     whole = Clip(dataset, source, str(path or f"/nowhere/{source}"), **fields)
     rows, face_tracks = [], []
     stretches = [Stretch(None, *empty, "rejected", "no_face", 0.0, 1.0)] if empty else []

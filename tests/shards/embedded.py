@@ -1,4 +1,4 @@
-"""Writes a dataset whose lanes have given embeddings."""
+"""Writes a dataset whose face tracks have given embeddings."""
 
 from dataclasses import dataclass, replace
 
@@ -24,7 +24,7 @@ def face(person, view=0, noise=0.25):
 
 @dataclass(frozen=True)
 class Seen:
-    """A lane. It has a sample, unless a ``rule`` rejects it. Its ``embedding`` may be None."""
+    """A face track. It has a sample, unless a ``rule`` rejects it. Its ``embedding`` may be None."""
 
     embedding: object
     t0_s: float = 0.0

@@ -11,7 +11,7 @@ from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
 
 class Reviewer:
-    """A lane is given as source, second and number, such as ``talk 6 0``. A person is given by any of their lanes."""
+    """A face track is given as source, second and number, such as ``talk 6 0``. Any of a person's tracks names them."""
 
     def __init__(self, root):
         self.root = root
@@ -24,7 +24,7 @@ class Reviewer:
         return {face_track: row[column] for face_track, row in self.rows().items()}
 
     def with_(self, face_track):
-        """All lanes of this lane's person."""
+        """All face tracks of this face track's person."""
         people = self.of_face_tracks()
         return {each for each, person in people.items() if person == people[face_track]}
 

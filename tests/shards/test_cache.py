@@ -308,7 +308,7 @@ def test_two_processes_share_a_cache(tmp_path: Path, room: str) -> None:
         assert process.exitcode == 0
     fetched = log.read_text().splitlines()
     if room == "for all":
-        assert len(set(fetched)) == len(fetched) == 2 * 7  # the tars and indexes of the parts that hold samples
+        assert len(set(fetched)) == len(fetched) == 2 * 7  # the tars and indexes of the blocks that hold samples
     assert not list(folder.glob("*.part"))
 
 

@@ -261,7 +261,7 @@ def test_a_pickled_plan_goes_on_with_the_same_order() -> None:
     ids=["from the start", "far on", "mixed"],
 )
 def test_the_order_is_the_one_it_always_was(plan: Plan, start: int, golden: str) -> None:
-    """A checkpoint resumes in this order. A change of it needs another ``_VERSION``, and new values here."""
+    """A checkpoint resumes in this order. A change of it needs another ``_ORDER_VERSION``, and new values here."""
     quotas = {1: [4096], 2: [3321, 775]}[len(plan.datasets)]
     parts = [[shape.digest, shape.shard_sizes, quota] for shape, quota in zip(plan.datasets, quotas, strict=True)]
     released = hashlib.sha256(json.dumps([1, 16, 4096, parts]).encode()).hexdigest()

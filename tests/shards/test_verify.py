@@ -19,7 +19,7 @@ from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key, encoded_sample, list_fragments, write_fragment
 from tests.shards.damaged_files import altered, flip, members
 
-# Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing.
+# Block 0 keeps clips 0 and 2, block 1 keeps clips 3 and 5, block 2 keeps nothing.
 TAR, INDEX, LEDGER = "shards/part-00001.base.tar", "shards/part-00001.base.parquet", "ledger/part-00001.parquet"
 
 
@@ -330,7 +330,7 @@ def test_paths_of_the_layout(tmp_path: Path) -> None:
 
 
 def further_windows(root: Path, rows: list[tuple[int, int | None]]) -> list[Problem]:
-    """What is wrong with part 1 if its fragment has these rows, all kept: a clip, and the clip it is a further window of."""
+    """What is wrong with block 1 if its fragment has these rows, all kept: a clip, and the clip it is a further window of."""
     outcomes = [(clip_key(number), "kept") for number, _ in rows]
     write_layer(root, 1, BASE_LAYER, [encoded_sample(key) for key, _ in outcomes])
     write_fragment(root, 1, outcomes, [None if of is None else clip_key(of) for _, of in rows])

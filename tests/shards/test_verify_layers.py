@@ -16,7 +16,7 @@ from tests.shards.conftest import clip_key
 from tests.shards.damaged_files import altered, flip, members
 from tests.shards.layered import add_latents, list_outcomes, write_outcomes
 
-# Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing; clip 5 could not be encoded.
+# Block 0 keeps clips 0 and 2, block 1 keeps clips 3 and 5, block 2 keeps nothing; clip 5 could not be encoded.
 TAR, INDEX = "shards/part-00000.latents.tar", "shards/part-00000.latents.parquet"
 RECORD, LEDGER = "layers/latents.json", "layers/latents/part-00001.parquet"
 

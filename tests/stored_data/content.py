@@ -64,7 +64,7 @@ def assert_same_export(made: Path, released: Path) -> None:
 
 
 def assert_same_content(made: Path, released: Path, layer: str) -> None:
-    """Of the one sample of part 1, which the release made, too."""
+    """Of the one sample of block 1, which the release made, too."""
     expected, found = sample(released, layer), sample(made, layer)
     assert found.keys() == expected.keys()
     # In a video so strongly compressed, one pixel that a processor rounds otherwise changes many, and what is made of them.
@@ -92,7 +92,7 @@ def assert_same_content(made: Path, released: Path, layer: str) -> None:
 
 
 def sample(dataset: Path, layer: str) -> dict[str, Any]:
-    """The decoded fields in part 1."""
+    """The decoded fields in block 1."""
     fields = {}
     for entry in read_index(index_path(dataset, 1, layer)).entries:
         value = decode_field(entry.field, read_field(tar_path(dataset, 1, layer), entry))

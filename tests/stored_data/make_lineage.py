@@ -52,7 +52,7 @@ HALFWAY, LAST = "run/checkpoints/step-00000002", "run/checkpoints/step-00000004"
 
 
 def read_verdicts(dataset: Path) -> dict[str, list]:
-    """For each source, the lane, outcome and rule of its stretches."""
+    """For each source, the face track, outcome and rule of its stretches."""
     rows = read_ledger(dataset, ["source_key", "stretches"]).to_pylist()
     return {
         row["source_key"]: [[each["lane"], each["outcome"], each["rule"]] for each in row["stretches"]]
@@ -66,7 +66,7 @@ def count_boxes(dataset: Path, table: str) -> int:
 
 
 def ask_what_if(dataset: Path) -> dict[str, list]:
-    """For each of ``QUESTIONS``, the fate, source and lane of the samples that would change."""
+    """For each of ``QUESTIONS``, the fate, source and face track of the samples that would change."""
     answers = {}
     for setting in QUESTIONS:
         with redirect_stdout(told := io.StringIO()):

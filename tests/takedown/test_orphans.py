@@ -21,7 +21,7 @@ LAYER_FILES = "layers/latents/part-{}.parquet", "shards/part-{}.latents.tar", "s
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory):
-    """Anna is in part 0."""
+    """Anna is in block 0."""
     return make(tmp_path_factory.mktemp("orphans") / "set", [decision("a", "anna"), decision("b")], [decision("c")])
 
 

@@ -43,7 +43,7 @@ def root(tmp_path):
 
 
 def embedded(root, videos=VIDEOS):
-    """The lanes whose embedding is in any file of the analysis."""
+    """The face tracks whose embedding is in any file of the analysis."""
     tables = [pq.read_table(path) for path in root.glob("**/analysis/embeddings/*")]
     found = [vector for table in tables for vector in table["embedding"].to_pylist()]
     return {
@@ -55,7 +55,7 @@ def embedded(root, videos=VIDEOS):
 
 
 def taken_down(root):
-    """The lanes whose stretches have only their time."""
+    """The face tracks whose stretches have only their time."""
     rows = [row for row in read_ledger(root).to_pylist() if row["stretches"]]
     blank = ((row, each) for row in rows for each in row["stretches"] if not each["face"])
     return {(row["source_key"], each["t0_s"], each["lane"]) for row, each in blank}
@@ -182,7 +182,7 @@ def test_the_picture_of_a_close_match_goes_only_if_it_is_ours(root, run, softwar
 
 
 def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path):
-    # No row of the ledger goes, so only her lane can show that it is back.
+    # No row of the ledger goes, so only her face track can show that it is back.
     root = make(tmp_path / "dataset", {"beside.mp4": VIDEOS["beside.mp4"]})
     backup = shutil.copytree(root, tmp_path / "backup")
     take([root], Request(persons=(face_tracks(root)["beside.mp4", 0, 1],)))

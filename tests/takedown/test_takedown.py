@@ -36,7 +36,7 @@ from tests.takedown.datasets import _dying, clip_id, decision, files, make, memb
 
 @pytest.fixture
 def one(tmp_path: Path) -> Path:
-    """Anna is in a sample of part 0 and in a rejected clip of part 1; part 2 has nothing of her."""
+    """Anna is in a sample of block 0 and in a rejected clip of block 1; block 2 has nothing of her."""
     return make(
         tmp_path / "one",
         [decision("a", "anna"), decision("b", "bob")],

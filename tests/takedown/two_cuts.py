@@ -5,7 +5,7 @@ from tests.people.recut_builds import AGAIN, film, seen
 from tests.takedown.shared_shots import samples
 
 VLOG = film(seen("anna", x=0.5), name="vlog", checksum="2:b")
-# Each lane of the cut, and last the vlog, goes (x), is withheld (?) or stays (.).
+# Each face track of the cut, and last the vlog, goes (x), is withheld (?) or stays (.).
 CUTS = {
     "other boxes": (film(*AGAIN), "x..?"),
     "other name": (film(*AGAIN, name="renamed"), "x..?"),

@@ -40,7 +40,7 @@ from tests import fetched
 from tests.curation.datasets import blank_sample
 
 BLOCKS = ((True, True), (False, False), (False, True))
-"""Which clips of which block are kept: three, in two of the three parts."""
+"""Which clips of which block are kept: three, in two of the three blocks."""
 OWN_FRAMES = 45
 REFERENCE_FRAME = 7
 FLOW_P995 = 20.0

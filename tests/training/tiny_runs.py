@@ -55,7 +55,7 @@ BORDER = 5
 
 @pytest.fixture(scope="module")
 def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Four samples in two parts, encoded."""
+    """Four samples in two blocks, encoded."""
     root = tmp_path_factory.mktemp("data") / "dataset"
     write_base(root, [(True, True), (True, True)])
     return add_latents(root)

@@ -58,7 +58,7 @@ def test_bad_files_have_no_length(tmp_path):
     for name, data in {"cut.mp4": whole[:-2000], "empty.mp4": b"", "text.mkv": b"no video" * 99}.items():
         (tmp_path / name).write_bytes(data)
         assert math.isnan(length_s(tmp_path / name, 90)), name
-    assert length_s(tmp_path / "cut.mp4") == pytest.approx(40, abs=0.3)  # long enough for pieces
+    assert length_s(tmp_path / "cut.mp4") == pytest.approx(40, abs=0.3)  # long enough for segments
     assert math.isnan(length_s(tmp_path / "absent.mp4"))
 
 

@@ -97,7 +97,7 @@ def _disguise(face: np.ndarray, px: int, rng: Generator) -> np.ndarray:
 
 
 def make_examples(grey: np.ndarray, points: np.ndarray, rng: Generator) -> Iterator[tuple[np.ndarray, list[float]]]:
-    """Patches of a uint8 portrait with ``points[478, 2]`` in px, each with what ``run_network`` should give, or NaN."""
+    """Patches of a uint8 portrait with ``points[478, 2]`` in px, each with what ``run_quality_model`` should give, or NaN."""
     master, eye = _stage(grey, points, rng)
     px = 2 * round(np.exp(rng.uniform(np.log(14), np.log(220))))
     clean = _soften(master, px, rng)

@@ -10,7 +10,7 @@ _WIDTH, _BATCH, _CROP = 16, 32, 88
 
 
 def make_network() -> nn.Sequential:
-    """The layers that ``run_network`` computes."""
+    """The layers that ``run_quality_model`` computes."""
     layers: list[nn.Module] = []
     for stride in STRIDES:
         layer = nn.Conv2d(_WIDTH, _WIDTH, 3, stride) if layers else nn.Conv2d(1, _WIDTH, 4, stride)

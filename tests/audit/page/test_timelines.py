@@ -36,7 +36,7 @@ def talk(tmp_path_factory):
 
 @pytest.fixture
 def dataset(talk, tmp_path):
-    """A source of 40 s in two pieces, one that is gone, and one that could not be opened."""
+    """A source of 40 s in two segments, one that is gone, and one that could not be opened."""
     blocks = [
         show(
             replace(talk, t1_s=20.0),

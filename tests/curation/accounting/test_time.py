@@ -44,7 +44,7 @@ def stretches(rows):
 
 @st.composite
 def face_tracks(draw):
-    """Source, clip, lane, start, end and cause; clips of a source overlap."""
+    """Source, clip, face track, start, end and cause; clips of a source overlap."""
     told = []
     for source, clip, face_track in draw(st.sets(st.tuples(*[st.integers(0, 1)] * 3), min_size=1)):
         times = sorted(draw(st.sets(st.integers(0, 12), min_size=2, max_size=5)))
@@ -117,7 +117,7 @@ def test_the_first_of_the_best_windows_is_found_in_its_sample_or_else_estimated(
 
 @pytest.fixture
 def built(tmp_path):
-    """A video in two pieces, with others between them, and a second person who was chosen by a box."""
+    """A video in two segments, with others between them, and a second person who was chosen by a box."""
     blocks = [
         show(
             replace(TALK, t1_s=60.0), (0, 0, 40, "kept"), (1, 0, 20, "kept"), (1, 20, 60, "yaw"), (0, 40, 60, "frozen")

@@ -113,7 +113,7 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
 
 
 class Watching(VideoPipeline):
-    """Only reads the frames of a part that is watched for interlacing, and returns the part in place of a selection."""
+    """Only reads the frames of a segment that is watched for interlacing, and returns the segment in place of a selection."""
 
     def select_from_segments(self, parts):
         if parts[0].probed.on_watched_frame:
@@ -122,7 +122,7 @@ class Watching(VideoPipeline):
 
 
 def watch(clip):
-    """The part of ``clip``, after an analysis that only watches it."""
+    """The segment of ``clip``, after an analysis that only watches it."""
     pipeline = Watching(clip, None, configure(0), StepClock(), AnalysisStore("talk"))
     return pipeline.select_windows(probe(clip.path, salvage=True))
 

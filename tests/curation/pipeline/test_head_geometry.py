@@ -208,6 +208,6 @@ def test_a_face_that_becomes_another_within_half_a_second_is_rejected(film, talk
     pipeline = select(film(pictures, x=60 * RAMP), tools)
     assert get_rules(pipeline) == {"identity_looks"}
 
-    # In a span that covers only half of the lane, the second face may lie beyond a cut.
+    # In a span that covers only half of the face track, the second face may lie beyond a cut.
     (embedding,) = iter_stored_results(pipeline.get_analysis_tables(), FACE_TRACK_EMBEDDINGS_TABLE)
     assert embedding.measure_stranger_similarity(0.5) is None

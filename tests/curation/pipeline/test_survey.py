@@ -34,7 +34,7 @@ def decide(task_file):
 
 
 def check_accounts(decision):
-    """No lane has a second twice, and none is missing from all lanes."""
+    """No face track has a second twice, and none is missing from all face tracks."""
     by_face_track = sorted(decision.stretches, key=lambda each: (each.lane or 0, each.t0_s))
     for one, other in itertools.pairwise(by_face_track):
         assert one.lane != other.lane or one.t1_s <= other.t0_s

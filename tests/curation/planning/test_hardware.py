@@ -73,7 +73,7 @@ def test_kept_frames_take_spare_memory_and_cost_no_worker(cpus, gib, target):
     flow_gib = 0 if target else 1.6 + 1.2 * sizes.flow
     assert sizes.face * (0.6 + config.run.face.kept_mib / 1024) + flow_gib <= gib
     if target and gib >= 4 * cpus:
-        assert config.run.face.kept_mib * 2**20 > 60 * 12 * 1920 * 1080 * 1.5  # a piece of 1080p
+        assert config.run.face.kept_mib * 2**20 > 60 * 12 * 1920 * 1080 * 1.5  # a segment of 1080p
 
 
 def test_gpus_get_tensor_cores_and_half_the_size():

@@ -1,4 +1,4 @@
-"""Long clips as pieces, in plans whose blocks are committed by hand. The sources have no bytes, only stated lengths."""
+"""Long clips as segments, in plans whose blocks are committed by hand. The sources have no bytes, only stated lengths."""
 
 import math
 from dataclasses import replace
@@ -73,7 +73,7 @@ def segments_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, f
     if not 1.5 * step_s <= seconds <= 12 * 3600:
         return [(clip, seconds if seconds < 1.5 * step_s else 0.0)]
     if clip.person_id is not None and clip.may_show is None and clip.box is None and not clip.single_shot:
-        clip = replace(clip, person_id=None, may_show=clip.person_id)  # the whole of a piece may show the host
+        clip = replace(clip, person_id=None, may_show=clip.person_id)  # the whole of a segment may show the host
     count = int(seconds / step_s + 0.5)
     starts = [clip.t0_s, *(round(clip.t0_s + number * step_s, 6) for number in range(1, count))]
     spans = zip(

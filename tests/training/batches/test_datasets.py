@@ -45,7 +45,7 @@ MOMENTS, DRAWINGS, REFERENCE = (
 
 @pytest.fixture(scope="module")
 def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Three samples in two of three parts, encoded in both layouts."""
+    """Three samples in two of three blocks, encoded in both layouts."""
     root = tmp_path_factory.mktemp("data") / "dataset"
     write_base(root, [(True, True), (False, True), (False, False)])
     add_latents(root)

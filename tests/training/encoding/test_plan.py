@@ -34,7 +34,7 @@ def vae(model: Path, *more: str) -> tuple[str, ...]:
 
 
 def begin(layer: EncodePlan) -> None:
-    """What a run that committed the first part leaves behind."""
+    """What a run that committed the first block leaves behind."""
     layer.record.save(layer.dataset)
     name = layer.record.layer
     write_fragment(layer.dataset, name, 0, [SampleOutcome(clip(0).clip_id)], layer.record.run)
