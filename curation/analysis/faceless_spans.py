@@ -203,10 +203,12 @@ class FacelessSpanFinder:
         return None
 
     def _trim(self, first_failed: int, last_failed: int | None) -> tuple[int, int] | None:
-        """Return the sampled frames to skip between two failed looks, or None if they are too few.
+        """Return the sampled frames to skip between two failed looks.
+
+        Unless they are the whole segment, return None if they are too few, or if the segment may not be split.
 
         Args:
-            last_failed: The last look before a usable face, or None if there is none up to the segment's end.
+            last_failed: The last failed look before the next usable face, or None if no usable face follows.
         """
         times_s = self._segment.sampling.times_s
         start = 0

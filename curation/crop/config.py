@@ -1,4 +1,8 @@
-"""Settings for the crops of samples, and of the clips that are exported for another trainer."""
+"""Settings for the crops of samples, and of the clips that are exported for another trainer.
+
+``exclude_if`` omits a value from stored settings and fingerprints. It names the value that datasets had before the
+setting existed, so that those datasets keep their fingerprints.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal
@@ -15,7 +19,8 @@ MAX_TAKE_S = 30
 CLIP_ENCODING = SampleVideoConfig.model_construct(set(), preset="ultrafast", crf=13, quick=True)
 """The default encoding of all exported clips. The empty set says that the user has set none of these values.
 
-Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
+Trainers mostly read a clip once, to cache its latents, so speed matters more than size. The benchmark
+``bench.presets`` compares the alternatives.
 """
 
 
@@ -95,7 +100,7 @@ class ExportConfig(Section):
     @field_validator("video", mode="before")
     @classmethod
     def _complete_encoding(cls, given: Any) -> Any:
-        """Fill in the raw section ``video``. The defaults of its class are those of videos that people watch."""
+        """Take the keys that the section ``video`` omits from :data:`CLIP_ENCODING`, not from its class's defaults."""
         given = {} if given is None else given
         return values(CLIP_ENCODING) | dict(given) if isinstance(given, Mapping) else given
 

@@ -127,7 +127,7 @@ class Probe:
         return open_footage(self.path, salvage=self.packets is not None)
 
     def was_read_uncropped(self, width: float, height: float) -> bool:
-        """Return whether a displayed size that a dataset has stored shows that the container's crop was ignored then."""
+        """Return whether a dataset that stored this frame size read the file without its container's crop."""
         return self.crop is not None and (width, height) not in {(span.width, span.height) for span in self.parts}
 
     @property

@@ -39,8 +39,10 @@ logger = logging.getLogger(__name__)
 
 _FILE_SCHEME = "file://"
 UNNAMED = ""
-"""A placeholder among the checksums of a resumed run. It stands for a dataset that the run's state does not name, which
-means that the dataset had no recorded changes when the run began.
+"""A placeholder among the checksums in ``begun``.
+
+A run saves the checksum of a dataset only if that has already grown, been repaired or had a takedown. For any other
+dataset, this stands for its checksum before the first such change.
 """
 
 
@@ -170,11 +172,10 @@ class DatasetFiles:
         """Return the samples to skip, as a mapping from each block to its sorted sample ids with spaces between them.
 
         Args:
-            dropped: Include the samples that were dropped in review.
-            others: Include the other samples that training leaves out, such as worse copies and people who were not
-                chosen.
+            dropped: Skip the samples that were dropped in review.
+            others: Skip the other samples that training leaves out, such as worse copies and people who were not chosen.
             replaced: Whether the dataset has samples that were replaced by processing their videos again. If so, they
-                are included whatever the other flags say.
+                are skipped whatever the other flags say.
 
         Raises:
             UserError: If a file is lost or damaged.
@@ -182,9 +183,9 @@ class DatasetFiles:
         if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
 
-        # `read_left_out` returns the samples outside a *scope*. `not_dropped` lacks the replaced samples, the dropped
-        # ones and their worse copies. `training` also lacks the others. With `reviewed=False`, drops do not count in
-        # either.
+        # `read_left_out` returns the samples that a scope excludes. The scope `not_dropped` excludes replaced samples,
+        # dropped ones and their worse copies, and `training` also excludes those of `others`. With `reviewed=False`,
+        # neither excludes dropped samples.
         rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
         return group_ids_by_block(rows)
 
@@ -269,8 +270,9 @@ def load_records(
         except Exception:  # every fsspec backend has its own exceptions
             raise error from None
 
-        # `removals` lists the dataset's takedowns. `has_next` is still set only if the prepared record could not be
-        # read from `next/`, in which case another attempt would not help.
+        # `removals` lists the dataset's takedowns. A takedown prepares its files in `next/`, and announces them by
+        # setting `has_next` in the record. `read_record` then returns the prepared record, so the flag is set only if
+        # that was unreadable, and another attempt would not help.
         if not record.removals or record.has_next:
             raise
         return *_load_from_root(root, layers, begun, is_moving=is_moving), is_moving

@@ -28,7 +28,8 @@ _MIN_FILES_FOR_CLUSTER = 16_384
 def has_ambiguous_suffix(name: str) -> bool:
     """Return whether a file's name leaves its type open, as ``talk`` and ``talk.bin`` do.
 
-    Other suffixes are trusted, because a proxy, a backup and a partial download all start like a video.
+    Files with other suffixes are judged by name alone, because by their first bytes, an editor's proxy, a backup and a
+    partial download would all look like footage.
     """
     return "." not in name or (name.lower().endswith(_AMBIGUOUS_SUFFIXES) and not is_hidden(name))
 

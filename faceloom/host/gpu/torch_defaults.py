@@ -68,8 +68,9 @@ def _disable_cudnn_tf32(undo: ExitStack) -> None:
 
     ``cudnn.allow_tf32`` stays readable if it was, because ``cudnn.flags``, ``torch.compile`` and users' code read it.
     """
-    # Like `cudnn.flags`, this leaves cuDNN's leaves set to TF32, so they no longer follow their parents. A caller who
-    # has turned TF32 off through a parent needs them to, and could not read the flag anyway.
+    # Restoring the older flag afterwards sets cuDNN's leaves to TF32, so that they stop inheriting from their parents.
+    # That would override a caller who has turned TF32 off through a parent. Such a caller cannot read the flag anyway,
+    # so the flag is changed only if it was readable.
     if _GLOBAL_DEFAULTS.was_cudnn_flag_readable and _read_cudnn_flag():
         _set_cudnn_flags(undo, allow_tf32=False)
     _set_precision(undo, ("cuda", "all"), "ieee")
@@ -120,8 +121,8 @@ def _reset_precisions(undo: ExitStack) -> None:
         _set_precision(undo, node, "none")
     _set_cudnn_leaves(undo, "tf32")
 
-    # The tree now has its defaults, so the older interface can be read, unless it says that cuDNN must not use TF32. It
-    # is restored first, because that overwrites leaves.
+    # The tree now has its defaults, so the older interface can be read, unless it says that cuDNN must not use TF32.
+    # Setting that interface overwrites leaves, so its callbacks are pushed last, and run before those of the leaves.
     undo.callback(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision())
     torch.set_float32_matmul_precision("highest")
     if _read_cudnn_flag() is None:
@@ -144,7 +145,8 @@ def _read_cudnn_flag() -> bool | None:
 def _set_cudnn_leaves(undo: ExitStack, precision: str) -> None:
     """Set those of cuDNN's leaves that do not show ``precision`` already.
 
-    A leaf that was never set follows its parents, and otherwise uses TF32. That state could not be restored.
+    A leaf that was never set inherits from its parents, or uses TF32 if they are not set either. Torch cannot return a
+    leaf to that state, so it is left alone where possible.
     """
     import torch
 

@@ -99,7 +99,8 @@ def restore_known_names(
 def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceChecksumReader) -> NDArray[np.int64]:
     """Return the matching row of ``curated`` for each row of ``listed``, or -1.
 
-    No row is used twice, and content counts before names.
+    No row is used twice. A source that is unchanged, has no path, or is only a span of a file is matched by name first.
+    For the others, content counts before names.
 
     Args:
         curated: The curated sources with their latest ``path`` and ``stamp``, and two flags: whether the file is

@@ -75,9 +75,9 @@ class SourceNameResolver:
         ):
             raise UserError(f"--source {name} matches both {paths[0]} and {paths[1]}; pass the full path")
 
-        # The name may also lead to another file than the one that matches, as after a renaming. Refuse to guess. A
-        # rival is a file that now lies at this path. Unless the name is an exact ``DATASET/KEY``, so is a renamed file
-        # whose path now ends with the name.
+        # After `a.mp4` was renamed to `old.mp4`, and `b.mp4` to `a.mp4`, the name `a.mp4` is the key of one video and the
+        # path of another, its rival. Refuse to guess. A rival is a file whose present path is the name. Unless the name
+        # is an exact ``DATASET/KEY``, a renamed file whose present path only ends with the name is a rival too.
         is_rival = (
             is_at_path if mask_equal(sources, name).any() else is_at_path | (only_path_has_name & self._is_renamed)
         )
@@ -102,7 +102,7 @@ class SourceNameResolver:
 
         The matching paths are added to :attr:`archives`. Raise :class:`UserError` if the name is ambiguous.
         """
-        name = name.rstrip("!/")
+        name = name.rstrip("!/")  # The path of a file in an archive is `ARCHIVE!/name`.
         container_columns = self._container_paths
         known_paths = {path for column in container_columns for path in column.unique().drop_null().to_pylist()}
         matching_paths = known_paths & {name, str(Path(name).absolute()), os.path.realpath(name)}
@@ -131,7 +131,7 @@ def _list_unambiguous_names(rows: pa.Table) -> list[str]:
     """Return a name for each different video in ``rows`` that the user can pass to ``--source`` to mean no other.
 
     A source's ``name`` gets the suffix ``~1`` if the path of another video now ends with it. Each name is listed once,
-    although a backup may have another version of the video under it.
+    although the rows may come from several datasets, which can have different versions of the video under it.
     """
     row_by_checksum = {
         row["file_checksum"]: row for row in rows.select(["file_checksum", "name", "path_now"]).drop_null().to_pylist()

@@ -25,7 +25,11 @@ from faceloom.shards.format.source_identity import SourceNames
 _ALWAYS_SHOWN_RULES = ("yaw", "motion")
 """The rules that get a card even if they have rejected nothing."""
 _STRETCH_KEYS = ("t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
-"""The entries of a stretch that the page gets. Those from ``pictures`` on are set by :func:`add_rule_thumbnails`."""
+"""The entries of a stretch that the page gets.
+
+:func:`add_rule_thumbnails` sets the thumbnails (``pictures``), their times in the source (``at``), the kind of moment that
+they show (``shows``), and the rule's value in that frame (``own``), or else a ``note`` that says why there are none.
+"""
 
 RebuildCommandFactory = Callable[[int], list[str]]
 """Takes a count, and returns that many commands that build the dataset again with ``--reuse``, each in another folder.
@@ -88,11 +92,11 @@ def chart_rules(
     ``cards`` has the rules that have rejected footage, the costliest first, and then those that are always shown.
     ``others`` has a table row for each remaining rule. Besides its ``chart``, a card has these entries:
 
-    - ``part``: For ``motion``, a second chart of the lips alone, because a moving head hides a still mouth.
+    - ``part``: For ``motion``, a chart of one part of it, the lips, because a moving head hides a still mouth.
     - ``lost``: The rejected seconds, first counting each instant of a source once, and then each person separately.
     - ``nearest``: The kept stretches closest to the limit, and the rejected ones.
     - ``settings``: The ``KEY=VALUE`` overrides to try.
-    - ``length``: Whether the limit is the length of the clips that are exported for a trainer.
+    - ``length``: Whether the rule rejects footage for being shorter than the clips that are exported for a trainer.
     - ``analysed``: Whether the stored analysis has tracked the face of the nearest rejected stretch, if there is one.
     - ``build``: A command that builds the dataset again, or None.
     - ``played``: Whether a rejected stretch is long enough for ``faceloom review`` to list it.
