@@ -41,8 +41,8 @@ _FILE_SCHEME = "file://"
 UNNAMED = ""
 """A placeholder among the checksums in ``begun``.
 
-A run saves the checksum of a dataset only if that has already grown, been repaired or had a takedown. For any other
-dataset, this stands for its checksum before the first such change.
+A run need not save the checksum of a dataset that has never grown, been repaired or had a takedown. This placeholder
+stands for such a dataset's checksum before the first of those changes.
 """
 
 

@@ -100,10 +100,11 @@ def test_face_tracks_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(cl
     ended = decide(clip, tools, settings(TOO_SMALL))
     assert "tracks" not in ended.get_analysis_tables()
     assert ended.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
-    looks, whole = (list(indices) for _, indices, *_ in passes)
-    assert (looks, whole) == (list(range(0, 2 * FRAMES, FPS)), list(range(2 * FRAMES)))
+    # All other frames are borrowed from the search for damage.
+    (looks,) = (list(indices) for _, indices, *_ in passes)
+    assert looks == list(range(0, 2 * FRAMES, FPS))
     decide(clip, tools, settings(TOO_SMALL, "people.find=false"))
-    assert [list(indices) for _, indices, *_ in passes[2:]] == [looks, whole]
+    assert [list(indices) for _, indices, *_ in passes[1:]] == [looks]
 
 
 def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stills(clip, tools, first):
