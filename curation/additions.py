@@ -144,8 +144,9 @@ def additions(
                 f"{out} has or will have {before.clips} videos, but --limit selects only {num_listed}; use the same "
                 "limit as before, or none"
             )
-        # Released versions wrote a lost block as an empty one, and counted its entries towards later blocks that do not
-        # contain them.
+        # Earlier releases wrote a block whose fragment was lost as an empty one, and counted its entries towards later
+        # blocks that do not contain them. If all blocks are committed and one of them is empty, resuming could
+        # therefore skip those entries for good.
         may_lack_clips = (
             resumed.clips and 0 in before.earlier and len(find_committed_blocks(out, before.blocks)) == before.blocks
         )
@@ -206,7 +207,8 @@ def _find_additions(
         is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
     num_refused = int((~is_known & ~is_new).sum())
 
-    # A known source may be listed as the duplicate of another one. Reverse that relation, since it came first.
+    # The manifest may list a known source B as the duplicate of a source A. B was processed first, so reverse the
+    # relation: if A is new, it becomes the duplicate of B.
     copies: dict[tuple[str, str], str] = {}
     for row_slice, batch in manifest.iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
         for row in batch.filter(is_known[row_slice] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():

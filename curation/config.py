@@ -264,7 +264,10 @@ class CurationConfig(Section):
     @field_validator("sample_video", mode="before")
     @classmethod
     def _complete_encoding(cls, given: Any) -> Any:
-        """Fill in the raw section ``sample_video``. The defaults of its class are those of videos that people watch."""
+        """Fill the keys that the raw section ``sample_video`` omits with the defaults for training samples.
+
+        The defaults of :class:`SampleVideoConfig` itself are meant for videos that people watch, and are not used here.
+        """
         if not isinstance(given, Mapping):
             return _FAST_ENCODING if given is None else given
         has_rate_factor = given.keys() & {"crf", "preset"} and "constant_qp" not in given
@@ -273,7 +276,10 @@ class CurationConfig(Section):
     @field_validator("sound", mode="before")
     @classmethod
     def _complete_sound(cls, given: Any) -> Any:
-        """Fill in the raw section ``sound``. Its class refuses these defaults without ``measure``."""
+        """Add :data:`DEFAULT_SOUND` to the raw section ``sound``, unless the section turns ``measure`` off.
+
+        :class:`SoundConfig` refuses those settings while ``measure`` is off.
+        """
         given = {} if given is None else given
         return {**DEFAULT_SOUND, **given} if isinstance(given, Mapping) and given.get("measure", True) else given
 
@@ -377,7 +383,8 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     ).items():
         measures[name] = DeclaredMeasure.from_measure(measure.with_weight_versions(config.weights))
         settings[name] = values(measure)
-        # A packaged measure has no code hashes. Its newer settings are recorded only if they are used.
+        # A packaged measure has no code hashes. Record only the settings that its `model_dump` includes, so that a
+        # setting that is declared with `exclude_if` stays out of the record until it is used.
         if not measures[name].declaration.code:
             settings[name] = {key: settings[name][key] for key in measure.model_dump()}
     return attach_measures(config, dict(sorted(settings.items())), [measures[name] for name in sorted(measures)])
@@ -411,7 +418,8 @@ def other_than_default(config: CurationConfig) -> dict[str, Any]:
     tree = values(config)
     changes = diff_settings(values(type(config)()), tree)
 
-    # These defaults depend on other settings of their section.
+    # Some defaults depend on other settings of their section: a `crf` selects other encoding defaults, and a limit on
+    # hands turns `hands` on. Write those values out, so that loading the result gives the same configuration.
     changes |= {name: tree[name] for name in ("sample_video", "sound") if name in changes}
     if "max_hand_share" in changes.get("occlusion", {}):
         changes["occlusion"]["hands"] = config.occlusion.hands

@@ -70,8 +70,9 @@ SCHEMA = pa.schema(
 """The standard columns of the ledger. Added measures append their own.
 
 ``rule``, ``value`` and ``threshold`` describe a rejection. ``stage``, ``error`` and ``message`` describe a failure: its
-step, the class of its exception and its text. The two cut columns concern windows that reviewers chose by hand. For
-the others, see :class:`Decision` and :func:`make_ledger_row`.
+step, the class of its exception and its text. ``review_cut`` has the id of the reviewer's cut that made a sample, and
+``review_cuts_tried`` is :attr:`Decision.tried_cuts` as JSON. For the others, see :class:`Decision` and
+:func:`make_ledger_row`.
 """
 _FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
 """Matches the path of a ledger fragment. The groups are the dataset folder and the block number."""
@@ -81,7 +82,10 @@ TELEMETRY_SCHEMA = pa.schema(
 
 
 class CopyOrigin(NamedTuple):
-    """The id of the stored sample that another is a copy of, and its value in the column ``made_by``."""
+    """The stored sample that a new one was copied from: its id, and the version of Faceloom that made it.
+
+    The version comes from the column ``made_by``, and is None for a row of the run that began the dataset.
+    """
 
     clip_id: str
     made_by: str | None
@@ -129,7 +133,7 @@ class Decision:
     texts: Mapping[str, str] = field(default_factory=dict)
     """The text results of the measures, by ledger column."""
     track: str | None = None
-    """If shots are filled with windows, the id of the first sample of the same person in the same shot."""
+    """The id of the first sample of the same face track, or None if no window was chosen."""
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
     """What became of each time span of the entry. Only the decision on the manifest entry has this."""
@@ -149,7 +153,8 @@ class Decision:
     it with its own, to retry the entry after a fix.
     """
     copied_from: CopyOrigin | None = None
-    """The origin of a sample that was carried over a reviewer's cut, see
+    """The original of a sample that was copied instead of being made again. Samples of former algorithms are copied
+    when their entry is processed again to apply a reviewer's cut, see
     :mod:`faceloom.curation.pipeline.carried_samples`.
     """
 

@@ -51,7 +51,9 @@ class CurationPlan:
     missing_models: tuple[str, ...] = ()
     """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
     later_run: LaterRun | None = None
-    """What the remaining blocks are recorded as, if the dataset was begun with other algorithms."""
+    """This run's version, settings and fingerprints, if the dataset was begun with former algorithms and blocks are
+    left to write. The record lists those blocks under it, and otherwise still describes the first run.
+    """
 
     @property
     def original_manifest(self) -> Manifest:

@@ -177,11 +177,13 @@ def prepare_plan(
     if old_record is not None:
         refuse_other_run(update_to_present_algorithms(old_record, config, fingerprints), record, out)
 
-    # A dataset that has blocks of other algorithms goes on describing the run that began it.
+    # If the dataset has blocks of former algorithms, its record keeps the settings and fingerprints of the run that
+    # began it. If that record is lost, try to reconstruct it from the run fingerprints in the ledger fragments.
     block_runs = BlockRuns(out)
     first_record = old_record or recover_first_record(block_runs, config, run, record)
     if first_record is None and (first_config := recover_first_defaults(block_runs, config, run)) != config:
-        # The record is lost, and with it the defaults that applied when the same command wrote the blocks.
+        # The record is lost, and the blocks do not match today's defaults. An earlier release may have written them for
+        # the same command, so plan again with that release's defaults.
         return prepare_plan(
             first_config,
             manifest_path,

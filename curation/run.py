@@ -4,9 +4,9 @@ Each video goes to a face worker, which filters it and encodes a draft for each 
 the drafts one by one, unless that needs no model. When all videos of a block are processed, the block is written.
 Finally the dataset is *sealed*: marked as complete.
 
-:mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. It calls the runner's methods ``name``,
-``identity``, ``verdict``, ``given_up``, ``write``, ``decided`` and ``committed``. On a cluster, each node may run its
-own engine with a *deputy*, a copy of the :class:`Runner`.
+:mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. Its *procedure* is the :class:`Runner`, and
+it calls the runner's methods ``name``, ``identity``, ``verdict``, ``given_up``, ``write``, ``decided`` and
+``committed``. On a cluster, each node may run its own engine with a *deputy*, a copy of the :class:`Runner`.
 
 Only a run that splits long videos into segments (``video.piece_s``) knows their durations beforehand.
 """
@@ -163,14 +163,15 @@ class Runner:
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_blocks(plan.out)))
         if plan.later_run and not (plan.earlier_record and plan.earlier_record.runs):
-            remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms have cut these clips.
+            remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms cut these clips for the export.
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
         if plan.earlier_record and plan.earlier_record.manifest.blocks > plan.record.manifest.blocks:
             from faceloom.shards.repair.cleanup import remove_unfinished_blocks
 
             remove_unfinished_blocks(plan.out)
         # If this run adds to a complete dataset, its record goes into a separate file. The old record stays in force,
-        # and may list blocks that are written again. Delete the cached tables of those.
+        # and may list blocks that are written again. Delete what the catalogue (the cache of the ledger and other
+        # tables) holds of those blocks.
         if plan.record_name != RECORD_NAME:
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
 

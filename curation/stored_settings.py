@@ -2,8 +2,9 @@
 
 A stored *tree* is the nested mapping in ``DatasetRecord.config``. It differs from a :class:`CurationConfig` in two ways:
 
-- A key that is missing has the default of the release that wrote the record, which may not be today's. Such values
-  are still omitted, so that the fingerprints of existing datasets stay valid.
+- A key that is missing has the default of the release that wrote the record, which may not be today's. Settings that
+  the first release lacked are still left out while they have that implied value, so that the fingerprints of existing
+  datasets stay valid.
 - It has *retired* keys, which once chose between a former algorithm and the present one. They are still written, as
   constants, because fingerprints and the keys of the stored analysis hash them. If one is missing or has another value,
   former algorithms made the data. One of them, ``history.fixes``, is raised by each release that changes the results.
@@ -60,7 +61,9 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
 """The retired keys of each section, with the values that stand for today's algorithms."""
 
 _LAST_BUILD_HISTORY: Mapping[str, object] = {"fixes": 2}
-"""The section ``history`` of a build of 0.7.0, which did not correct the lips, and read no eyes for ``backlight``."""
+"""The section ``history`` of a build of 0.7.0. That release did not correct the landmarks of closed lips, and its
+measure ``backlight`` did not use the white of the eye.
+"""
 
 _EXACT_AUDIO_KEY = "exact_audio"
 """A constant in a measure's record. Values that were stored without it may have missed the first 20 ms of audio."""
@@ -175,8 +178,9 @@ def _dump(config: CurationConfig) -> dict[str, Any]:
 def _get_implied_encoding(*, has_sizes: bool) -> SampleVideoConfig:
     """Return the ``export.video`` of a stored section ``export`` that lacks it.
 
-    Without sizes, the dataset was not made for any export, so its clips get today's default. With sizes, clips may have
-    been encoded with the former one, or a user may have chosen it in place of what ``--for`` sets.
+    Without ``export.sizes``, the dataset was not made for any export, so its clips get today's default. With sizes, the
+    default of 0.7.0 is implied: existing clips may have been encoded with it, or a user may have chosen it in place of
+    what ``--for`` sets.
     """
     return _FORMER_CLIP_ENCODING if has_sizes else CLIP_ENCODING
 
@@ -230,7 +234,8 @@ def store_declaration(declaration: MeasureDeclaration, settings: Mapping[str, An
 def continue_declaration(stored: Mapping[str, Any], begun: Mapping[str, Any]) -> dict[str, Any]:
     """Return a result of :func:`store_declaration` without the constants that the measure's existing record lacks.
 
-    The values of former algorithms can then be extended, and their record does not pass them off as today's.
+    The constants are the retired keys and ``exact_audio``. A record without them holds values that former algorithms
+    computed. New values can then be added to that record, and it still shows that not all of them are today's.
 
     Args:
         begun: The ``declaration`` in the existing record.
@@ -271,7 +276,7 @@ def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def drop_unhashed(tree: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a tree without the one retired key that the fingerprint of the samples has never covered."""
+    """Return a tree without ``analysis.defer_others``, a retired key that the samples' fingerprint has never covered."""
     if "analysis" not in tree:
         return dict(tree)
     return {**tree, "analysis": {key: value for key, value in tree["analysis"].items() if key != "defer_others"}}
@@ -458,7 +463,11 @@ def _list_former_defaults() -> list[tuple[str, object]]:
 
 @cache
 def _list_changed_defaults() -> Mapping[str, list[object]]:
-    """Return the values that a run now gets without the user's choice and once did not, by the setting's dotted name."""
+    """Return the new values of the settings whose defaults may have changed, by the setting's dotted name.
+
+    A setting may have several: today's default, and the value in the packaged config ``quick`` or ``skyreels_a1``. The
+    versions of weights are left out.
+    """
     defaults = leaves(values(CurationConfig()))
     paper = leaves(packaged_settings("skyreels_a1", CurationConfig.part))
     changed = {path: [defaults[path]] for path, value in _list_former_defaults() if value != defaults[path]}
@@ -474,7 +483,10 @@ def has_former_cpu_flow(flow: FlowConfig, cpu_flow: FlowConfig) -> bool:
 
 
 def has_former_window_lengths(config: CurationConfig) -> bool:
-    """Return whether a build for a trainer has the window lengths of a release that did not record its clips' frames."""
+    """Return whether an earlier release has chosen the window lengths of a build for a trainer.
+
+    Such a release recorded the clips' duration (``export.seconds``), but not their frame counts (``export.frames``).
+    """
     return bool(config.export.seconds and not config.export.frames)
 
 

@@ -72,8 +72,9 @@ def _find_face_tracks(stretches: pa.Table, face_tracks: pa.Table) -> pa.Array:
 def _build_join_keys(rows: pa.Table, index_column: str) -> pa.Table:
     """Return a table with a join ``key`` for each row that has a face box, and the row's index in ``index_column``.
 
-    The key leaves out ``clip_id``, because a takedown may replace an entry's own row. Face boxes are rounded to three
-    decimals, because the ledger stores them that way, as float32.
+    The key leaves out ``clip_id``, because that can change: if a takedown removes an entry's first sample, the next
+    sample's row takes over the entry's stretches. Face boxes are rounded to three decimals, because the ledger stores
+    them that way, as float32.
     """
     faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
     coordinates = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())

@@ -1,7 +1,8 @@
 """Convert ledger rows into a table of stretches that accounts for every second of their footage.
 
-A build records the stretches in the ledger's column ``stretches``. For rows without them, they are derived from the
-time spans of the entry and its samples. These ledger columns are used for that:
+Curation records the stretches in the ledger's column ``stretches``. Some rows lack them, such as those of a repack, or
+of plain ``curate`` up to 0.7.0. Their stretches are derived from the time spans of the entry and its samples. These
+ledger columns are used for that:
 
 - ``t0_s`` and ``t1_s`` are the entry's span in the manifest, or a further sample's own span.
 - ``duration_s`` is the time from the entry's first frame to its last.
@@ -184,7 +185,8 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
     remainder_columns = _get_outcome_columns(remainders)
     remainder_columns |= {
         "outcome": pc.if_else(is_kept[clip_indices], "unused", remainder_columns["outcome"]),
-        # If an entry has a face track, all its footage was tried, so it must have lost its stretches in a repack.
+        # A kept row with a `lane` comes from a run that tried all footage and recorded stretches, so a repack must have
+        # dropped them. A kept row without one comes from a run that took only the best windows.
         "rule": pc.if_else(
             is_kept[clip_indices],
             pc.if_else(pc.is_valid(remainders["lane"]), REMOVED_REASON, NOT_CHOSEN_REASON),

@@ -294,8 +294,8 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
         ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(totals["samples"], size_gb, *model_cells)]
     )
 
-    # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
-    # training leaves out.
+    # ``read_barred`` returns the samples that were replaced or dropped, for example by a reviewer. ``read_left_out``
+    # adds the others that training does not use.
     left_out = read_left_out(root, blocks, read_barred(root, blocks, replaced_rows), replaced_rows)
     yield _choose_example(root, record, left_out)
     if record.runs:
@@ -498,7 +498,9 @@ def _describe_people(track_ids: Sequence[pa.Array], people: pa.Table) -> Iterato
 def _choose_example(root: Path, record: DatasetRecord, left_out: pa.Table) -> str:
     """Return the code that the card shows for reading the dataset.
 
-    A build's tars are never offered to plain readers, because reviews and later footage exclude samples from them.
+    The example uses Hugging Face ``datasets`` only if the tars hold exactly what training gets, and otherwise
+    ``faceloom.open``. A build, which is recognised by its ``sources.parquet``, always gets the latter, because a review
+    or a better duplicate in later footage can exclude samples that stay in its tars.
     """
     is_build = not record.repacked and has_file(root, SOURCES_NAME)
     return _OPEN_EXAMPLE if is_build or _list_differences(root, record, left_out) else _PLAIN_EXAMPLE

@@ -229,7 +229,9 @@ class FaceWork:
             pipeline = None
             checksum = None
 
-        # An older dataset keeps its samples. If the segment has failed, it is only the cuts that are refused.
+        # This entry may be processed again to apply a reviewer's cut. If former algorithms made its stored samples,
+        # today's would choose other windows, so those samples are copied (*carried*), and only the cuts are made anew.
+        # If the entry has failed, the samples are still copied, and each cut is refused with the error's message.
         samples: Sequence[Sample] = selection.chosen
         if carried := self._earlier and self._earlier.carried_samples.get(replace(clip, revision=None).clip_id):
             cuts = self._get_cuts(clip)
@@ -280,7 +282,7 @@ class FaceWork:
         """Create a video's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
         config = self._config
 
-        # The earlier build may have fallbacks. Take the first of these builds that has analysed this video.
+        # Several earlier builds may be reused. Take the first that has analysed this video.
         earlier_build = self._earlier and self._earlier.choose_build(clip)
         read_earlier_fields = (
             partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)

@@ -119,7 +119,7 @@ class FlowEstimator:
 
             optimise_raft_layers(self._raft, bfloat16=False)
             optimise_raft_for_cpu(self._raft)
-        elif config.every > 1:  # This changes the last bits, which the exact flow keeps.
+        elif config.every > 1:  # This changes the last bits, so it is skipped if RAFT sees every frame.
             optimise_raft_layers(self._raft, self.dtype == "bf16")
         elif self.dtype == "bf16":
             convolve_in_bfloat16(self._raft)

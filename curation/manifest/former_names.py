@@ -47,8 +47,9 @@ _RENAMED_PATH_PATTERN = r"(?i)!/.*[^\x00-\x7f]|\.m3u8?$"
 def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: TakedownKeys) -> NDArray[np.bool_]:
     """Return a mask of the manifest's entries that a takedown covers, under their present name or a former one.
 
-    An entry is covered entirely if anything was taken down from it under a former name. The receipt says which part
-    that was only for that name, and for the analysis of that time.
+    An entry is covered entirely if anything was taken down from it under a former name. The receipt may name a single
+    sample or face track, but such ids hold only for the former name and the analysis of that time, so the removed part
+    cannot be found again.
 
     Args:
         is_requested: A mask of the entries to check, starting at the first row. The result has the same length, and is
@@ -66,8 +67,8 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
         former_clips = _list_former_clips(clip)
         if not is_url(clip.path):
             former_clips += _iter_hidden_clip(clip, resolve_folder(posixpath.dirname(clip.path)))
-        # An unpacked file with this name may have been another video, so only a receipt that has no better evidence is
-        # matched in this way.
+        # A user may once have unpacked this member of an archive. But a file with that name may also have been another
+        # video, so match the name only where the receipt has no checksum by which to recognise the video.
         elif without_checksums and _is_any_covered(_iter_unpacked_clip(clip), without_checksums):
             return True
         return _is_any_covered(former_clips, taken_down)
@@ -95,7 +96,8 @@ def find_curated_under_former_name(
     with use_listing_cache() as listing_cache:
         candidates = []
         for clip in manifest.iter_chosen_clips(is_candidate):
-            # If another member of the zip has a former name as its present one, the ledger means that member.
+            # Skip a former name that today belongs to another member of the zip, because a ledger row with that name
+            # refers to the other member.
             former_clips = (
                 former_clip
                 for former_clip in _list_former_clips(clip)

@@ -132,7 +132,7 @@ class ListingCache:
         """For each opened archive, maps its unreadable members to the reasons. The name "" stands for the archive itself.
         """
         self.tops: dict[str, str] = {}
-        """The top folder of each archive."""
+        """The folder that stands for each archive, such as ``talks.zip!/talks``. See ``archives.find_archive_root``."""
         self._guessed_zips: dict[str, dict[str, Stamp]] = {}
         """The stamps by name of the members of each opened zip whose names are in a code page that had to be guessed."""
         self._added_code_pages: set[tuple[str, str]] = set()

@@ -16,8 +16,8 @@ _BOX_MARGIN = 0.2
 _EYE_PERCENTILE = 97
 """The percentile of an eye's pixels that stands for its white. In a small face, lower ones are mixed with the lids' skin."""
 _EYE_GAIN = 1.5
-"""The factor on the white of an eye. It is so large that the eye decides for light skin too, so that all faces need about
-the same light.
+"""The factor on the brightness of an eye's white. It is large enough for the result to exceed even the highlights of
+light skin, so that faces of all skin tones need about the same light to pass.
 """
 _SUBPIXEL_BITS = 4
 """The number of fractional bits in the outline of an eye, which may be only a few pixels high."""

@@ -95,7 +95,9 @@ class Measure(Section):
     change of it makes stale. A setting without such statistics affects only the stored samples.
     """
     returns_packed_vector: ClassVar[bool] = False
-    """Whether the measure's only result is a packed vector. Only a finished dataset can store that."""
+    """Whether the measure's only result is an embedding for searching, quantised by ``shards/side_tables/vectors.py``.
+    Such a measure can run only on a finished dataset.
+    """
 
     def fetch(self) -> None:
         """Download the files that this machine lacks.

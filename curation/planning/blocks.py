@@ -26,8 +26,8 @@ _LARGE_BLOCKS = 256
 _LONGEST_BLOCK_S = 3600
 """The most footage, in seconds, that the blocks of a large dataset are planned for."""
 _FACE_TOKENS_BLOCK_FACTOR = 0.45
-"""The factor on :data:`_LONGEST_BLOCK_S` if samples have face tokens. At the yield that the forecast assumes, a shard
-then has about 1 GB with or without them.
+"""The factor on :data:`_LONGEST_BLOCK_S` if samples have face tokens. Tokens make samples larger. With this factor, a
+full shard has about 1 GB with or without them, assuming as many samples per hour of footage as a build's forecast does.
 """
 
 

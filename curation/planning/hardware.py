@@ -32,7 +32,7 @@ WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
 GPU_FLOW_SETTINGS = {"scale": 0.5, "dtype": "tf32"}
 """The default flow settings on GPUs. Frames are halved, because the full size takes four times the operations."""
 _EXACT_CPU_FLOW_SETTINGS = {"scale": 0.3333, "iterations": 4}
-"""The default flow settings on CPUs if the user chooses one of these two."""
+"""The default flow settings on CPUs if the user sets ``flow.scale`` or ``flow.iterations``, in place of ``quick``'s."""
 GPU_GIB_PER_WORKER = 5
 """GPU memory for each worker. A flow worker's tensors take 3.2 GiB at full size; the rest is for CUDA itself."""
 _FLOW_CPU_FRACTION = 1 / 8
@@ -72,8 +72,9 @@ class ClusterHardware:
         """Describe the cluster that a run with ``address`` has or would have, without starting one.
 
         Args:
-            checked: Count only the nodes that have passed their checks. By default, nodes that are barred from work
-                count too, because a temporary fault must not choose a dataset's settings.
+            checked: Count only the nodes that have passed their checks. By default, the *barred* nodes, which are
+                excluded from work after a failed check or another fault, count too, because a temporary fault must not
+                choose a dataset's settings.
         """
         from faceloom.runtime.nodes import predicted_resources
         from faceloom.runtime.nodes.losses import list_lost_gpu_nodes

@@ -55,8 +55,11 @@ def update_to_present_algorithms(
     latest = record.latest_run
     expected = dict(latest.fingerprints)
     if has_former_algorithms(latest.config) and fingerprints != expected:
-        # If the former fingerprints can be computed again, the models are the same. Before 0.7.0, searches for overlays
-        # had other models of ours, so the group `video` must then match only where it covers a file of the user's.
+        # Hash the recorded settings together with today's model files. If that reproduces a recorded fingerprint, the
+        # models are unchanged and only the algorithms differ, so today's fingerprint is accepted in its place. Releases
+        # before 0.7.0 bundled other models for finding overlays, so their fingerprint `video` cannot be reproduced. For
+        # a dataset with a former analysis it may therefore differ, unless it also covers a face recognition model that
+        # the user supplies.
         former = compute_fingerprints(config, latest.config)
         has_user_model = NETWORKS.keys() & {config.identity_check.model, config.people.find and config.people.model}
         may_video_differ = has_former_analysis(latest.config) and not has_user_model
@@ -76,14 +79,17 @@ def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: L
     """Return ``config`` with the defaults of the earlier release that may have begun a dataset whose record is lost.
 
     Args:
-        run: The planned run. If it matches a block, or there is none, ``config`` is returned unchanged.
+        run: The planned run. ``config`` is returned unchanged if a block has this run's fingerprint, or if no block is
+            committed. Otherwise the defaults are those of a former ``build`` if they reproduce a block's fingerprint,
+            and else those of the former plain ``curate``.
     """
     found_runs = set(_read_run_by_block(block_runs).values())
     if not found_runs or run.config_fingerprint in found_runs:
         return config
 
     for build_config in list_former_builds(config):
-        # Repairs may have replaced all blocks of the earlier build, and have kept its defaults.
+        # Try the settings as 0.7.0 stored them, and as this version does. A repair writes blocks with today's
+        # algorithms but the dataset's defaults, and may have replaced all the original blocks.
         repair_tree = describe_run(build_config, {}).config
         for tree in (store_as_former_build(repair_tree), repair_tree):
             if compute_run_fingerprint(tree, compute_fingerprints(build_config, tree)) in found_runs:
@@ -96,7 +102,8 @@ def recover_first_record(
 ) -> DatasetRecord | None:
     """Return ``record`` as ``build`` or plain ``curate`` of 0.7.0 wrote it, if that made blocks of the dataset.
 
-    This is for a dataset that has lost its record. The blocks that this version has added become its later run.
+    This is for a dataset that has lost its record. The blocks that this version has added become its later run. Returns
+    None if no block has the fingerprint that either command would have given it.
 
     Args:
         run: The planned run, which ``record`` describes too.

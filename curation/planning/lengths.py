@@ -111,7 +111,8 @@ class LengthReader:
         trusted_below_s: An MP4 header is trusted if it states a duration below this. Otherwise the last packets are read.
         deadline_s: The time after which a file counts as unreadable.
         processes: The maximum number of subprocesses, for local files and for remote files each.
-        waits_for_downloads: Start the time again whenever a download makes progress, as that of a Parquet row group.
+        waits_for_downloads: Restart a remote file's deadline whenever its download makes progress, so that a large one,
+            such as a row group of a Parquet file of videos, does not time out.
     """
 
     def __init__(
@@ -201,8 +202,8 @@ class LengthReader:
 
         Returns:
             The result for each path, and the paths that should be read again because their reader may have failed or
-            timed out in an outage. A result is the duration in seconds, None if the file is unreadable, or an error
-            such as :class:`NoRangeSupport`.
+            timed out in an outage. A result is the duration in seconds, None if the file is unreadable, or one of the
+            markers :class:`NoRangeSupport` and :class:`StorageUnreachable`.
         """
         requests = [(_make_absolute(path), member_cache) for path in paths]
         start_s = time.monotonic()

@@ -83,7 +83,7 @@ def list_overlay_weights(config: CurationConfig) -> dict[str, str]:
 
 
 def needs_overlay_probe(config: CurationConfig) -> bool:
-    """Return whether crops are checked for overlays.
+    """Return whether the final crop of each passing window is checked for overlays that the search has missed.
 
     The check uses the model of the packaged measure ``company``. It is off without that measure, so that such a build
     does not need the model.
@@ -99,7 +99,8 @@ def needs_face_embeddings(config: CurationConfig) -> bool:
 def select_fixed_weights(config: CurationConfig, *, is_begun: bool) -> dict[str, str]:
     """Return those of :func:`weights` that a run needs on any hardware.
 
-    The hardware chooses the size of RAFT for a new dataset, unless the user has set it.
+    The hardware chooses the size of RAFT for a new dataset, so that model is left out, unless the user has set
+    ``flow.model`` or the dataset already exists (``is_begun``).
     """
     undecided = {} if is_begun or "model" in config.flow.model_fields_set else flow_weights(config)
     return {name: key for name, key in weights(config).items() if name not in undecided}

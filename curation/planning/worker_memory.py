@@ -21,7 +21,7 @@ _CUDA_GIB = 1.0
 _SIGLIP_WEIGHTS_GIB = 1.75
 """The part of :data:`_SIGLIP_GIB` that is weights, which workers can share through a memory-mapped file."""
 _SMALL_MODELS_GIB = 0.25
-"""The memory of the small models that a build uses for its additional checks."""
+"""The memory of the small models for ``overlays.find`` and for the measures ``company`` and ``cover``."""
 
 
 def estimate_worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:

@@ -188,7 +188,7 @@ def _rebuild_and_swap(
     Args:
         record: The dataset's record at the time when the repair was planned.
         curate_clips: Writes the blocks that have entries. The others are written here, as empty blocks.
-        later_run: What the new blocks are recorded as, if the dataset was begun with other algorithms.
+        later_run: The run under which the record lists the new blocks, if the dataset was begun with former algorithms.
 
     Raises:
         UserError: If the dataset has changed meanwhile, or if sources are lacking.

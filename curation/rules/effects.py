@@ -355,7 +355,8 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "is a threshold, and also limits how wide a crop may be",
         stale=_CROP_STATISTICS,
-        # `other_in_crop` is measured only when all usable footage is taken. Otherwise the sum is NaN, and the
+        # Adding `0 * other_in_crop` restricts the condition to the rows that have this statistic. A run that took only
+        # the best windows, as plain `curate` did up to 0.7.0, did not measure it. The sum is then NaN, and the
         # comparison does not hold.
         condition=statistic("face_crop_share") + 0 * statistic("other_in_crop")
         < setting("character.min_face_window_share"),

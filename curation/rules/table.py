@@ -134,7 +134,7 @@ _IS_SHORT_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
 _MIN_RUN_WITH_TAKES_S = Operation("fmin", (_MIN_RUN_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _MIN_RUN_S)))
 """The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the video is a short take.
 
-Without a video's duration, ``fmin`` makes it the limit for long footage.
+If the video's duration is unknown, ``where`` gives NaN, and ``fmin`` then falls back on :data:`_MIN_RUN_S`.
 """
 
 

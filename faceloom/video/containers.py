@@ -50,7 +50,9 @@ _SEQUENCE_HEADER = b"\0\0\x01\xb3"
 """The start code of an MPEG-1 or MPEG-2 sequence header. The next three bytes hold the frame size."""
 _NO_DECODING_OPTIONS = {"threads": "1", "skip_frame": "all"}
 _HEADERLESS_FORMATS = ("mpeg", "flv", "swf")
-"""The formats whose streams only appear while packets are read. Such streams do not receive the options."""
+"""The formats whose streams only appear while packets are read. The decoder options that open the file, such as the
+limit on the frame size, do not reach such streams.
+"""
 
 
 def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av.container.InputContainer:
@@ -113,7 +115,8 @@ class Clock:
     """Shifts the timestamps of one stream so that they keep increasing where the file's clock restarts.
 
     This happens in recordings that were concatenated byte by byte. The stream is shifted on its own, without regard to
-    the other streams. Samples of such files have these timestamps if their ``meta.json`` lacks ``source_joined``.
+    the other streams. Earlier releases read such files in this way. The class remains in order to convert the times of
+    their samples, whose ``meta.json`` lacks ``source_joined``.
     """
 
     def __init__(self) -> None:
@@ -152,7 +155,8 @@ def packets_of(
     Args:
         container: The open file.
         stream: The video or audio stream to read.
-        clock: If passed, this shifts the timestamps of such a file instead. It is ignored for other formats.
+        clock: Shifts the timestamps of an MPEG stream as earlier releases did, in place of the common timeline. It is
+            ignored for other formats.
     """
     if clock is None or not is_broadcast_container(container):
         yield from (packet for _, packet in demux_with_recordings(container, stream))

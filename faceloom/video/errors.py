@@ -48,7 +48,7 @@ class UnreadableVideoError(VideoError):
 
 class UnpairedError(VideoError):
     """An audio file cannot be used as the audio of its video. The message is the rest of a sentence that begins with
-    its name.
+    the audio file's name.
     """
 
 

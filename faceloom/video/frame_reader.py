@@ -138,7 +138,9 @@ class FrameReader:
     def iter_sampled_frames(self, indices: np.ndarray) -> Iterator[np.ndarray]:
         """Yield the RGB frames at ``indices`` like :meth:`frames`, but borrow them from the search for damage if possible.
 
-        That search can lend its frames only once, so use this for the first pass over a whole segment.
+        The search for damage (``damage/decoding.py``) decodes every frame of a segment anyway, and offers them through
+        the probe's ``supply_frames``. It can do so only once, so use this method for the first pass over a whole
+        segment.
         """
         if (borrowed_frames := self._borrow_frames(indices)) is None:
             yield from self.frames(indices)
@@ -299,7 +301,8 @@ class FrameReader:
                     yield from self.select_wanted_frames(decoded_frames, indices, optional_indices)
                     return
 
-            # Near the start, the search gives up early in any file.
+            # A seek that fails within the longest lead of the file's start does not count as missed. `frames_from`
+            # tries no position before the first frame, so such a seek can fail in any file.
             self.has_missed_seek |= bool(self.probe.pts_s[start_index] - self.probe.pts_s[0] > SEEK_LEADS_S[-1])
         with self.probe.open() as container:
             stream = find_video_stream(container)

@@ -23,7 +23,7 @@ AUDIO_RATE = 48_000
 """The default audio sample rate in Hz."""
 _AAC_BLOCK_SAMPLES = 1024
 """The number of samples that AAC encodes at a time."""
-# ITU-T H.273 code point for BT.601, to which an RGB frame of this size is converted.
+# The ITU-T H.273 code of BT.601. RGB frames are converted to YUV with its matrix, and every video is tagged with it.
 _BT601 = 6
 # With AVX-512, x264's macroblock tree gives different bytes from run to run (seen with core 165). Limited to SSE4.2,
 # x264 is reproducible, gives the same bytes as with AVX2, and is no slower.

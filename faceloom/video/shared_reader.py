@@ -137,7 +137,8 @@ class SharedReader(FrameReader):
         """
         if self.has_cached(sampled_indices):
             return
-        # Prefer the frames at the end, because a second pass is most likely to find a key frame at the start.
+        # Frames that do not fit are decoded again in a second pass, which must begin at a key frame. One is most likely
+        # to lie at the span's start, so prefer to cache the frames at its end.
         export_indices = range(sampled_indices[-1], sampled_indices[0], -1) if self._export_fps else ()
         self.memory.plan(priority_indices, sampled_indices, spare=export_indices)
 

@@ -64,6 +64,9 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     if not colon or not class_name.isidentifier():
         module_or_file = spec
         class_name = ""
+    # Prepare for a user's code, by undoing Faceloom's shortcuts in the garbage collector and in Arrow.
+    # ``watch_foreign_code`` and ``check_foreign_files`` stop this process from forking workers if the import has side
+    # effects, such as starting a thread.
     if spec not in builtins:
         restore_collections()
         restore_pandas_check()
@@ -72,8 +75,8 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
         module = _import_measure_module(module_or_file, label, builtins)
     check_foreign_files(_iter_user_files(sys.modules.keys() - earlier_names, module))
 
-    # A class counts only if ``spec`` names it when the module merely imports it, or when it is another kind of plug-in.
-    # The caller explains the latter mistake.
+    # Collect the plug-ins of the wanted kind (measure or layer) that the module itself defines. A class that ``spec``
+    # names counts too, even if it is imported or of the other kind. The caller reports a wrong kind.
     classes = {
         attribute: candidate
         for attribute, candidate in vars(module).items()

@@ -74,7 +74,7 @@ class MeasureDeclaration(BaseModel):
     text_columns: dict[_Name, str] = Field(default_factory=dict, exclude_if=lambda columns: not columns)
     """The meaning of each text column, by its name."""
     vectors: bool = Field(False, exclude_if=lambda vectors: not vectors)
-    """Whether the measure's only result is a packed vector."""
+    """Whether the measure's only result is an embedding, see :attr:`Measure.returns_packed_vector`."""
     arrays: dict[str, tuple[str, tuple[int | str, ...], str]] = Field(
         default_factory=dict, exclude_if=lambda arrays: not arrays
     )

@@ -70,7 +70,8 @@ def _measure_duration_s(container: av.container.InputContainer, trusted_below_s:
     tick_s = float(stream.time_base)
     start_tick = stream.start_time or 0
     stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
-    # A long file is processed in segments, so the part that remains of a truncated one is still usable.
+    # This is the result for a truncated file. A long one keeps its stated duration, so that it is still split into
+    # segments, of which the early ones are usable. A short one counts as unreadable.
     truncated_duration_s = stated_s if stated_s > trusted_below_s else None
 
     # An MP4 file's index lists every frame. The file is truncated if the last of them lies beyond its end.

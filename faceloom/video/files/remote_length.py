@@ -28,7 +28,8 @@ class NoRangeSupport:
 class StorageUnreachable(NoRangeSupport):
     """A marker that is returned instead of a duration if an object store has failed.
 
-    The helper process is not part of a run, so only its parent process can wait for the outage to end.
+    A helper process does not wait for an outage to end. It returns this marker, so that the process that plans the run
+    can wait, and then ask again.
     """
 
 

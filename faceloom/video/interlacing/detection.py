@@ -268,6 +268,7 @@ class DecombLetterFinder:
     """Chooses the repair letter for each frame of ``span``, from frames that are added one by one."""
 
     def __init__(self, span: range) -> None:
+        # `_choose_letters` describes the contents of these three arrays.
         self._steps = np.zeros((len(span), 5))
         self._flagged = np.zeros(len(span), bool)
         self._teeth = np.zeros((len(span), 2, 2))

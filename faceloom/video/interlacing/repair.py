@@ -63,7 +63,8 @@ class DecombPlan:
     def to_meta(self, pts_s: np.ndarray, first_s: float, last_s: float) -> dict[str, Any]:
         """Return the ``meta.json`` entry with the letters of a sample's frames and of a few frames on each side.
 
-        The result is an empty dict if all of these letters are ``.``.
+        The entry ``source_combing`` has the letters under ``frames``, and the time of the first letter's frame under
+        ``from_s``. The result is an empty dict if all of these letters are ``.``.
 
         Args:
             pts_s: The times of all frames of the file in seconds, ``[N]``.
