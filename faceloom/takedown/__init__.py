@@ -23,7 +23,8 @@ Terms for a dataset:
 Terms for a takedown:
 
 - It leaves a *receipt* in each dataset (``shards/side_tables/receipts.py``). The receipt's *keys* are hashes of what
-  was removed, by which later builds keep the footage out.
+  was removed, by which later builds keep the footage out (they *bar* it). Each key has a *kind*, such as ``source``,
+  ``track`` or ``lane``, which ``key_of`` in that module explains.
 - A *closed* source keeps its remaining samples but gives no new ones, because nothing would recognise the removed face
   in them.
 - A *doubtful* track stays, but may show the removed person or have their voice. A *gap* is footage that could not be

@@ -91,9 +91,11 @@ class DatasetFindings:
     runs: tuple[str, ...] = ()
     """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
     links: tuple[LinkedFile, ...] = ()
-    """The links behind which the removed footage may stay, for the receipt."""
+    """The symbolic and hard links through which a replaced file's old content may survive, for the receipt."""
     stray_blocks: Mapping[str, Sequence[int]] = field(default_factory=dict)
-    """The blocks that each layer loses whole, because its record does not account for their samples."""
+    """For each layer, the blocks that are deleted whole, because they may hold removed samples and cannot be rewritten
+    without them (see ``erasure/layer_blocks.py``).
+    """
 
     @property
     def decisions(self) -> int:

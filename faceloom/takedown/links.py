@@ -48,6 +48,8 @@ class AffectedFiles:
         self._found = found
         self._sample_blocks = set(found.rows["part"].filter(mask_kept(found.rows)).to_pylist())
         self._blocks = {*found.rows["part"].to_pylist(), *(face_track.part for face_track in found.face_tracks)}
+        # This knows the samples that earlier takedowns removed. The doubtful ones would count as removed too, although
+        # they stay in the dataset, so leave them out.
         self._earlier = TakedownGaps([removal.model_copy(update={"doubtful": ()}) for removal in record.removals])
 
     def iter_in_dataset(self) -> Iterator[Path]:
@@ -90,7 +92,9 @@ class AffectedFiles:
 
     @cached_property
     def removed_hashes(self) -> set[str]:
-        """The hashed ids that none of the files keeps: those that are removed now, and the samples removed before."""
+        """The hashes of the ids that a cleaned file no longer has: ``_ids``, and the samples that earlier takedowns
+        removed.
+        """
         return {*map(TakedownEntry.hash_id, self._ids), *self._earlier.hashes}
 
     @cached_property
@@ -118,12 +122,15 @@ class AffectedFiles:
 
 
 def find_links(files: Mapping[Path, AffectedFiles], earlier: Sequence[LinkedFile]) -> tuple[LinkedFile, ...]:
-    """Return the links behind which data will stay if ``files`` are replaced, and the ``earlier`` ones that still hide some.
+    """Return the links behind which data will stay if ``files`` are replaced, and the ``earlier`` ones that still hide
+    some.
 
-    A link does not count if its target, or all its other hard links, are among the files too and lose the same ids.
+    A link does not count if its target, or all its other hard links, are among the files too, because the data is then
+    cleaned as well. For an earlier link, that cleaning must also remove all ids that the link has recorded.
 
     Args:
         files: Maps each file to the prediction for the dataset that it belongs to.
+        earlier: The links that the receipts of earlier takedowns list.
     """
     paths = {resolve(file.parent) / file.name: affected for file, affected in files.items() if not is_remote(file)}
     links = [_add_removed_ids(link, paths[path]) for path in sorted(paths) for link in _describe_link(path)]
@@ -138,7 +145,7 @@ def find_links(files: Mapping[Path, AffectedFiles], earlier: Sequence[LinkedFile
 
     def is_cleaned(link: LinkedFile) -> bool:
         affected = paths.get(Path(link.target)) if link.target else cleaned_files.get((link.inode, link.bytes))
-        # An earlier link may hide the footage of another request.
+        # An earlier link may hide the footage of another request, which this takedown need not remove from the target.
         return affected is not None and (link not in earlier or affected.removed_hashes.issuperset(link.ids))
 
     return tuple(link for link in dict.fromkeys([*filter(is_left, earlier), *links]) if not is_cleaned(link))
@@ -201,7 +208,7 @@ def _add_removed_ids(link: LinkedFile, affected: AffectedFiles) -> LinkedFile:
 
 
 def _iter_nested_files(root: Path) -> Iterator[tuple[str, Path]]:
-    """Yield each file in a subfolder of ``root``, after the name of the topmost one, which may be a link."""
+    """Yield ``(name, file)`` for each file at any depth below a folder ``root / name``, which may be a link."""
     return ((name, file) for name in file_names(root) for file in files_below(root / name))
 
 

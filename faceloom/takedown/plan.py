@@ -108,8 +108,9 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
 
     # ``in_work`` returns the record of an unfinished run that is adding videos, if there is one.
     finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
-    # Also continue earlier takedowns of the same people. A user who decides on a doubtful track adds it to a request
-    # whose person may have been removed by now.
+    # Also continue earlier takedowns of the same people. To remove a doubtful track, the user repeats the request with
+    # that track added. This is a new request whose person may already be gone from the dataset, and then only the
+    # earlier receipts know their face tracks.
     receipts_by_person = {
         name: [receipt for receipt in chain(*receipts_by_dataset) if key_of("person", name) in receipt.keys]
         for name in request.persons
@@ -191,7 +192,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             tuple(find_doubtful_tracks(root, people[dataset_index], samples, own_earlier_keys, heard))
         )
 
-    # The user's earlier answers about doubtful tracks count only if they were about the same people.
+    # A doubtful track that the user has restored in a review is not withheld again, provided that the doubt was about
+    # the same people. They count as new if one of their face tracks has no ``lane`` key in the earlier receipts.
     is_new = not earlier_receipts or any(
         key_of("lane", face_track.name) not in earlier_keys.keys
         for recognised in people
@@ -235,8 +237,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             )
             dataset_removed_rows = pa.concat_tables([dataset_removed_rows, doubtful_rows])
 
-        # Disable the keys of names and ids that mean other footage in this dataset. ``drops`` are new review
-        # decisions that keep the doubtful tracks out of exports and training.
+        # Disable the keys of names and ids that mean other footage in this dataset, by prefixing them with ``SPARED``.
+        # ``drops`` are new review decisions that keep the doubtful tracks out of exports and training.
         dataset_keys = spare_colliding_tracks(own_keys, remaining_rows) | {SPARED + key for key in spared_keys}
         drops = [doubt.drop for doubt in doubts if doubt.drop]
         taken_down = TakedownKeys(dataset_keys | dataset_earlier_keys)
@@ -303,8 +305,9 @@ def _join_repeated_keys(
 ) -> TakedownKeys:
     """Return the keys of the receipts that a request repeats.
 
-    If there are original datasets, only their receipts count, unless the request is empty. A repack may have had only
-    one person of a source, and its receipt then bars the whole source.
+    If there are original datasets, only their receipts count, unless the request is empty. The reason is that a
+    repack's receipt can be too wide. If the repack had only the removed person's samples of a source, its receipt bars
+    that whole source, which would remove the other people from the original.
 
     Args:
         original_indices: The indices of the datasets that the user has named, and that are not repacks.
@@ -359,7 +362,8 @@ def _choose_tracks_and_people(
 ) -> list[str]:
     """Add the requested tracks, the recognised face tracks and the people of ``--same-person`` to the selection.
 
-    Entries that are chosen for a label are also chosen in derived datasets, where they may have another label.
+    Entries that are chosen for their person or licence in the user's list of videos are also chosen in derived
+    datasets, which may have been made before that label was corrected.
 
     Args:
         people: The recognised face tracks of each dataset.
@@ -451,11 +455,14 @@ def _choose_doubtful_rows(
 ) -> tuple[pa.Table, tuple[DoubtfulTrack, ...]]:
     """Return the rows that a repack loses because they are doubtful, and the doubtful tracks that stay in it.
 
-    Programs that know nothing of review decisions read the tars of a repack. So it loses the tracks that its build
-    keeps for the user to decide on. They get no receipt keys, so a later repack can have them again.
+    A build keeps a doubtful track, and withholds it with a review decision. That is not enough for a repack, whose tars
+    are read by programs that know nothing of decisions. So a track that is doubtful both in the repack and in its build
+    is removed from the repack. It gets no receipt keys, so a later repack can have it again.
 
     Args:
         rows: The ledger rows that would stay in the repack.
+        doubts: The doubtful tracks of the repack.
+        doubts_of_build: The doubtful tracks of the builds from which the repack was made.
     """
     tracks = {doubt.face_track.track for doubt in doubts} & {doubt.face_track.track for doubt in doubts_of_build}
     rows = rows.filter(pc.is_in(get_track_ids(rows), pa.array(tracks, pa.string())))
@@ -478,8 +485,8 @@ def _find_analysis_to_remove(
 ) -> ClipIdsByBlock:
     """Return the entries of one dataset that lose their stored analysis.
 
-    A source that loses anything loses its whole analysis. In blocks that have not been cleaned yet, this catches up on
-    that for earlier takedowns, too.
+    A source that loses anything loses its whole analysis. Old versions left the analysis in place, so in the survey's
+    ``uncleaned`` blocks, the sources that earlier takedowns have affected lose theirs too.
 
     Args:
         in_dataset: A filter for the dataset's ledger rows.

@@ -123,8 +123,8 @@ class TakedownSurvey:
     def _blocks_without_stray_captions(self) -> set[int]:
         """The unchanged blocks whose captions all belong to samples of their own ledger fragment.
 
-        Captions may be written at any time, so their change times say nothing. They are read instead, which is
-        cheap because the catalogue follows their content.
+        Captions may be written at any time, so their change times say nothing. Their ids are compared with the ledger's
+        instead, which is cheap because the catalogue caches the captions.
         """
         block_numbers = sorted(self.unchanged)
         blocks = zip(
@@ -148,7 +148,9 @@ class TakedownSurvey:
     def _find_blocks_written_in_order(self, times: dict[int, float]) -> set[int]:
         """Return the unchanged blocks whose file is no newer than their ledger fragment, or than the last cleaning takedown.
 
-        Blocks that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
+        A cleaning takedown is the dataset's last one, if it rewrote the analysis (see ``_cleaned_time``). If there is
+        none, the blocks that any takedown has rewritten are left out: their fragments have new change times, which no
+        longer show whether the other files were written in order.
 
         Args:
             times: The change time of each block's file.

@@ -78,8 +78,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     If it is interrupted, each dataset is left either as it was or as it will be, and the same request continues the work.
 
     Every dataset, even one that gets no receipt, also loses the data that belongs to no ledger row, the analysis and
-    the blocks of layers that cannot be trusted, and the stills whose face tracks are gone. Groups of people that are
-    named after a removed sample are renamed.
+    the blocks of layers that cannot be trusted, and the stills whose face tracks are gone. In ``relations.parquet``, a
+    ``person_group`` whose name is the id of a removed track gets a new name.
 
     Args:
         reason: The user's reason, which is stored in the receipts.
@@ -91,8 +91,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         UserError: If a dataset is damaged or cannot be written.
     """
     digest = findings.request.digest
-    # Rename the groups of people that are named after a removed sample. Groups that are removed as a whole keep their
-    # names, so that an interrupted request still finds all their samples.
+    # ``faceloom copies`` groups the tracks that may show one person, and uses the id of one of them as the group's
+    # name. Rename the groups whose name is a removed id. A group that ``--same-person-as`` removes as a whole (the
+    # reason "same person") keeps its name, so that an interrupted request still finds all its samples.
     ungrouped_rows = (
         dataset_findings.rows.filter(pc.field("why") != "same person") for dataset_findings in findings.found
     )
@@ -112,7 +113,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     }
     for dataset_findings in findings.found:
         keys = findings.keys if dataset_findings.keys is None else dataset_findings.keys
-        # A receipt without any checksum need not list the keys that have none.
+        # A receipt lists the keys of the videos whose checksums are unknown. Each known checksum gives a ``size`` key.
+        # If the receipt has no such key, readers assume that no video's checksum is known, so the list can stay empty.
         keys_without_checksums = (
             keys & findings.keys_without_checksums if TakedownKeys(keys).knows("size") else frozenset()
         )
@@ -144,8 +146,10 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         # Or it loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the
         # footage out of later runs.
         if dataset_findings.changes:
-            # A face track that may be the person's loses the embedding of a second face in it. Readers that have
-            # already started skip all doubtful tracks, including those that only have the person in their crop.
+            # The analysis may store a second embedding for a face track (``stranger``), of another face that appeared
+            # in it. If the face track may show the removed person, that embedding may be theirs, so it is erased.
+            # Training runs that are already reading the dataset must skip the samples of all doubtful tracks, including
+            # those that only have the person in their crop or audio.
             doubtful_face_tracks = [
                 doubt.face_track for doubt in dataset_findings.doubts if doubt.reason == MAY_BE_PERSON_REASON
             ]
@@ -209,8 +213,8 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
             ]
         )
         if any(name.startswith("measure_") for name in table_names):
-            # Measures are columns that were added to the finished dataset. The function does the work in this process,
-            # instead of on a cluster.
+            # Measures are columns that were added to the finished dataset. The lambda writes the catalogue's files in
+            # this process, instead of on a cluster.
             catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
     except (UserError, OSError) as error:
         logger.warning(

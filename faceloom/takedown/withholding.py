@@ -68,7 +68,7 @@ def plan_withholding(
         for status in statuses
         if status.asked is not None
     )
-    # The latest drop counts.
+    # If several datasets have dropped the same face track, the one with the latest drop says whether it was restored.
     is_answered_by_face_track = (
         {} if is_new else {face_track_name: is_answered for _, is_answered, face_track_name in asked_face_tracks}
     )
@@ -133,9 +133,9 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
         for row in (row for row in rows if not is_replaced[row]):
             (sample,) = samples.slice(row, 1).to_pylist()
 
-            # Name a sample by its id if it has no time, as in a repacked dataset, or if it was replaced and then
-            # restored, because it then shares only its source's name with the present footage. Otherwise name the whole
-            # face track, or the sample's own time span if the face track's does not match it.
+            # Name a sample by its id if it has no time, as in a repacked dataset. Do the same if it was replaced and
+            # then restored, because its source's name and its time may now mean other footage. Otherwise name the whole
+            # face track, or the sample's own time span if the face track's place does not overlap the sample.
             if sample["t0_s"] is None or sample["clip_id"] in replaced.restored:
                 places[FaceSpan(dataset=sample["dataset"], source=sample["source_key"], sample=sample["clip_id"])] = (
                     None

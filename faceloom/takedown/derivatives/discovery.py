@@ -104,8 +104,9 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
             continue
         if entry.kind == "original":  # What is taken down from a repack need not leave its build.
             continue
-        # Look among the named datasets only if the id is distinctive. A second cut with the same settings has the id of
-        # `root`, and so that of its backups.
+        # A dataset that has moved is recognised among the named folders by its id. That works only if the id differs
+        # from that of `root`: a second cut with the same settings has the same id, so a backup of `root` would be
+        # mistaken for it. Otherwise, try a named folder only if it is at the recorded path.
         is_distinctive = entry.dataset_id not in (None, record.id)
         extra_paths = [path for path in named if is_distinctive or str(resolve(path)) == entry.path]
         derivative = locate_derivative(root, record, entry, extra_paths)
@@ -174,6 +175,7 @@ def locate_derivative(
         path = location(entry.path)
     except (UserError, OSError, ValueError) as error:
         return LocatedDerivative(root, entry, path, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
+    # The candidates omit a recorded URL that is not safe to open for this dataset, so nothing is known about it.
     if path not in entry.list_candidate_paths(root):
         problem = (
             "its URL was not opened, because it may have been recorded for another dataset; if it is yours, add it to "
@@ -206,6 +208,8 @@ def _check_ownership(
     root = derivative.origin
     path = derivative.path
     if derivative.is_dataset:
+        # A state is a shortened checksum that the dataset has or once had. The derived dataset confirms the entry if
+        # its configuration names such a state as its original, or if one of its own entries points back here.
         states = list_state_ids(record)
         is_confirmed = not states.isdisjoint(list_original_states(DatasetRecord.load(path).config)) or any(
             source.dataset_id in states or resolve(root) in source.list_candidate_paths(path)

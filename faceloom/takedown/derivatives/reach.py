@@ -87,11 +87,11 @@ class TakedownReach:
         )
 
     def rank(self, derivative: LocatedDerivative) -> tuple[int, ...]:
-        """Return a sort key by which an export chooses among the copies of its dataset that know it. It follows the
-        lowest.
+        """Return a sort key for choosing the dataset with which an export is synchronised, if several copies of that
+        dataset have recorded it. The copy with the lowest key is chosen.
 
-        In this order, it prefers a dataset that has all its blocks, one with the checksum that it has recorded, and one
-        with fewer receipts.
+        In this order, the key prefers a dataset that has all blocks of the export, one whose checksum the export has
+        recorded, and one with fewer receipts.
         """
         has_other_checksum = read_record(derivative.path).dataset != self._load_record(derivative.origin).checksum
         return derivative.is_ahead, has_other_checksum, len(read_receipts(derivative.origin))
@@ -126,8 +126,8 @@ class TakedownReach:
                 continue
             visited_paths.add(resolve(root))
 
-            # The export beside a searched dataset counts as named. An export that is ahead is cleaned only if it is
-            # named.
+            # The export beside a searched dataset counts as named. An export that has blocks which its dataset lacks
+            # (``is_ahead``) would lose their clips, so it is cleaned only if it is named.
             own_exports = list(find_own_export(root, self._load_record(root)))
             self._named_paths.update(resolve(derivative.path) for derivative in own_exports if root in self.datasets)
             for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named)):

@@ -64,10 +64,10 @@ def find_run_samples(run: Path, root: Path, record: DatasetRecord) -> TrainingRu
     Errors from :func:`read_uses` are passed on if the run's records cannot be read.
     """
     state_ids = list_state_ids(record)
-    # A use is the run's training or validation data from one dataset. It concerns this dataset if its ``states``, which
-    # identify its dataset and those that this was repacked from, include a state that this dataset has had, or if the
-    # first of the folders in which its dataset may be is ``root``. Also count data of which nothing is known, because
-    # it may have been repacked from this dataset.
+    # A use is the run's training or validation data from one dataset. Its ``states`` are shortened checksums of that
+    # dataset and of those from which it was repacked, and its ``folders`` are the paths at which that dataset may be. A
+    # use concerns ``root`` if it has a state that ``root`` has had, or if its first folder is ``root``. A use whose
+    # samples are unknown counts too, because its dataset may be a repack of ``root``.
     uses = [
         use
         for use in read_uses(run, [root])

@@ -133,8 +133,8 @@ class TakedownPlan:
         )
         unreached_by_path: dict[Path, LocatedDerivative] = {}
         for derivative in filter(self._may_hold_footage, unreached):
-            # Of several entries for a folder that is gone, keep the first. That is the build's, whose command to forget
-            # a run also serves its repacks.
+            # Of several entries for a folder that is gone, keep the first. That is the build's entry. Its message
+            # suggests ``verify --forget`` for the build, which also deletes the entries of the build's repacks.
             if not (derivative.is_gone and resolve(derivative.path) in unreached_by_path):
                 unreached_by_path[resolve(derivative.path)] = derivative
         self.left = [
@@ -242,7 +242,8 @@ class TakedownPlan:
     def _find_links(self) -> tuple[LinkedFile, ...]:
         """Return the links among the files that will be replaced or deleted, and those of earlier takedowns.
 
-        Those of other requests count too, because what stays behind a link may also hold the present footage.
+        The links in the receipts of other requests count too, because what stays behind a link may also hold the
+        present footage.
         """
         affected = {
             root: AffectedFiles(dataset_findings, self._load_record(root))
@@ -338,8 +339,9 @@ class TakedownPlan:
                 if receipt in continued_receipts:
                     checked_keys = tuple(sorted(self._checked_keys[root].union(receipt.checked)))
                     update |= {"checked": checked_keys, "links": self.links}
-                    # Record leftovers only in a receipt of this very request, because those of a wider request may not
-                    # concern it.
+                    # A receipt for the persons alone is continued by a request that adds tracks or sources. What this
+                    # wider request leaves unresolved may not concern that receipt, so update it only if nothing is
+                    # left.
                     if receipt.request == self._request.digest or not unresolved_counts:
                         update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
                 if receipt.complete is not None and (updated_receipt := receipt.model_copy(update=update)) != receipt:
@@ -350,7 +352,7 @@ class TakedownPlan:
         """Return the receipts of the dataset ``root`` that this takedown continues.
 
         These are the receipts of the same request, or of a request for its persons alone, since users add tracks and
-        sources to such a request. An empty request continues the receipts whose keys it all includes.
+        sources to such a request. An empty request continues each receipt whose keys are all among its own.
         """
         request = self._request
         takedown_keys = TakedownKeys(self.findings.keys)
@@ -419,8 +421,9 @@ class TakedownPlan:
     def _is_clean(self, root: Path) -> bool:
         """Return whether a dataset that is not searched now needs nothing from this takedown.
 
-        It must have had the takedown with nothing left but derivatives, or be an origin that lacks the requested
-        sources. Return False if it cannot be read.
+        That is so if the takedown has already been applied to it, or if it is an origin that lacks the requested
+        sources. In either case, its receipts for this request must list nothing as unresolved except derivatives.
+        Return False if it cannot be read.
         """
         try:
             receipts = self._list_receipts(root)
@@ -443,7 +446,8 @@ class TakedownPlan:
     def _is_unaffected_origin(self, root: Path) -> bool:
         """Return whether the request names only sources, and ``root`` is an origin that certainly lacks them.
 
-        For a person, only a search could tell that.
+        A request for a person does not qualify, because only a search of the faces could show that the origin lacks
+        them.
         """
         request = self._request
         is_origin = any(
@@ -494,8 +498,8 @@ def _remove_archive_indexes() -> None:
     """Delete this machine's indexes of footage archives, except those being written. Raise :class:`UserError` if that
     fails.
 
-    Indexes of unrelated archives cannot be spared: indexes hold names and content, also of an archive's earlier
-    versions and of archives with captions.
+    The indexes of archives that seem unrelated are deleted too. An index holds the names of an archive's members and
+    the contents of some, and may describe an earlier version of the archive, or an archive of captions.
     """
     try:
         remove_indexes()

@@ -25,8 +25,8 @@ class PreparedBlock:
     """The description of a block that was rewritten into the staging folder.
 
     Attributes:
-        stretches: The fragment's ``clip_id`` and, if it has them, its ``stretches``, after
-            :func:`prepare_track_removal` has blanked the removed ones.
+        stretches: The fragment's columns ``clip_id`` and, if it has it, ``stretches``. In these,
+            :func:`prepare_track_removal` has *blanked* the removed stretches, which keep only their ``lane`` and time.
         successor_ids: Maps the id of each entry that loses its own row to the id of the remaining sample that takes its
             place.
     """

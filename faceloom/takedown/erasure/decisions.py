@@ -263,7 +263,9 @@ class _RemainingFootage:
         elif place.sample in self._outdated_ids and decision.action == "caption":
             return  # A new sample may be at this place, and would inherit the caption.
         elif place.sample in self._outdated_ids and place.t0_s is None and decision.of != "stretch":
-            # The decision applied to all new samples of the source. If it is a drop, name these samples instead.
+            # The place has no time and its sample was replaced, so the decision applied to all new samples of the
+            # source. That link is lost with the replaced row. A drop therefore names each remaining row of the source
+            # instead, and any other decision loses the place.
             source_rows = (row for row in self._rows if (row["dataset"], row["source_key"]) == _get_source(place))
             yield from (
                 place.model_copy(update={"sample": row["clip_id"]}) for row in source_rows if decision.action == "drop"

@@ -35,7 +35,8 @@ from faceloom.takedown.survey import TakedownSurvey
 def load_usable_layers(root: Path, base: DatasetRecord) -> list[LayerRecord]:
     """Return the records of the layers that belong to the dataset ``base`` or to an earlier state of it.
 
-    A record that cannot be read or belongs to another dataset is skipped, so that it keeps nobody in the dataset.
+    A record that cannot be read or belongs to another dataset is skipped, because an error would stop the takedown and
+    leave the footage in the dataset.
     """
     records = []
     for name in layer_names(root):

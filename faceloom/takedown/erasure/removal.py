@@ -255,9 +255,10 @@ def remove_stray_stills(root: Path) -> None:
 
 
 def rename_groups(root: Path, gone: Collection[str]) -> None:
-    """Rename each ``person_group`` in ``relations.parquet`` that is named after a removed sample.
+    """Rename each ``person_group`` in ``relations.parquet`` whose name is the id of a removed sample.
 
-    The new name is a hash of the old one, so the group gets the same name in every dataset.
+    A group holds the tracks that may show one person, and is named by the id of one of them. The new name is a hash of
+    the old one, so the group gets the same name in every dataset.
 
     Args:
         gone: The ids of the removed samples and tracks.
@@ -346,8 +347,8 @@ class _DatasetRemoval:
         """
         record = self._record
 
-        # The other layers have already lost the affected blocks whole. A layer's ``base`` is the checksum of the
-        # version of the dataset that it was made from.
+        # Only layers with a usable record are rewritten. In the others, ``remove_stray_blocks`` has already deleted the
+        # affected blocks. A layer's ``base`` is the checksum of the version of the dataset that it was made from.
         layers = load_usable_layers(self._root, record)
         changes_by_layer = self._write_blocks(layers)
         update = {
@@ -473,8 +474,9 @@ class _DatasetRemoval:
                 manifest.block_rows(block) - int(num_removed[block]) + self._num_successors.get(block, 0)
             )
 
-        # Pass all blocks as those of earlier manifests, for which the summary stores a size each. The 0 says that there
-        # are no other entries.
+        # A summary assumes blocks of equal size, except for the blocks that came from earlier manifests, whose sizes it
+        # lists. The sizes are now unequal, so list all blocks in that way. The 0 is the number of entries in further
+        # blocks.
         return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(num_remaining))
 
     def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:

@@ -127,7 +127,8 @@ class PeopleDecisionRewriter:
         they had.
 
         A name may have come from a decision or a person that is removed. It is then restored by a new ``name``
-        decision. Who is chosen by ``--person`` is restored in the table.
+        decision. The *choice* is the table's column ``chosen``, which marks the people that ``--person`` has selected.
+        It is corrected directly.
 
         Args:
             decisions: All decisions that stay, already rewritten.

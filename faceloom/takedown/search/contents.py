@@ -50,9 +50,10 @@ def list_content_keys(
 ) -> Iterator[str]:
     """Yield the receipt keys that identify the affected videos by their content.
 
-    A video is barred entirely if all its rows, apart from failed entries that stay, are in removed sources, and one of
-    them stands for the whole file. Otherwise the keys say that a part was removed, and under which names the rest
-    stays. See :func:`make_content_keys`.
+    A video gets a ``content`` key, which keeps its whole file out of later builds under any name, if two conditions
+    hold. All rows with its checksum, apart from failed entries that stay, are in removed sources. And for one of these
+    rows, the whole file is to be removed. Otherwise the keys say that a part was removed, and under which names the
+    rest stays. See :func:`make_content_keys`.
 
     Args:
         is_affected: A mask of the rows that lose something.
@@ -107,7 +108,7 @@ def find_aliased_rows(rows: pa.Table, taken_down: TakedownKeys) -> pa.Table:
     part.
     """
     # A ``partial`` key marks a video of which a part was removed. For such a video, ``is_alias`` is true if the keys do
-    # not know it under the row's name, unless that source is itself barred.
+    # not know it under the row's name, unless a ``source`` key already keeps that name out of the dataset.
     checksums = rows["file_checksum"].unique().drop_null()
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
     alias_flags = map(

@@ -129,8 +129,8 @@ def find_alias_gaps(
         new_keys: The keys of this takedown.
         dataset_keys: All keys that this dataset has or gets. If they know the video under its name here, it is no gap.
     """
-    # A ``partial`` key holds the checksum of a video that loses only a part. The other keys say which part that is only
-    # under the names that the video had there.
+    # A ``partial`` key holds the checksum of a video that loses only a part. The keys that say which part are derived
+    # from the video's name in the other dataset, so they match nothing here.
     if new_keys.knows("partial") and len(
         rows := find_aliased_rows(
             find_aliased_rows(remaining_rows.filter(mask_kept(remaining_rows)), new_keys), dataset_keys

@@ -54,8 +54,9 @@ def find_copies(ledger: pa.Table, rows: Flags, relations: Sequence[pa.Table]) ->
         is_unknown & mask_same_id(best_copies["track"], rows)
     )
 
-    # Spare the rows that only share their id with a chosen track. A copy that has kept its original's name shares the
-    # id too, but is in another file that the relations link to the chosen one.
+    # Spare the rows that have the id of a chosen track but belong to another track. A real copy whose file has the same
+    # name as the original looks like such a collision too. It is still chosen, because the relations link its file,
+    # which has another checksum, to the chosen footage.
     is_linked_file = has_same_best & ~is_unknown & ~mask_same_id(ledger["file_checksum"], rows)
     return is_linked_file | ((has_same_best | may_have_same_best) & ~find_track_id_collisions(ledger, rows))
 

@@ -115,7 +115,8 @@ class CrossCutMatcher:
         )
         in_repack = np.repeat(self._is_repack, [*map(len, people)])
 
-        # Skip a repack's face track if its original is chosen too, because the original makes the better mark.
+        # Skip a repack's face track if its original is chosen too, because the marks of a repack always count as
+        # crossing, and so give only partial matches.
         is_chosen = is_chosen & ~(in_repack & mask_same_id(face_track_names, is_chosen & ~in_repack))
         for dataset_index, is_chosen_here in enumerate(split_by_tables(people, is_chosen)):
             if is_chosen_here.any():
@@ -229,7 +230,9 @@ def _grade_face_tracks(face_tracks: pa.Table, marks: pa.Table, is_repack: bool) 
     # Only a checksum gives a sure match, because the same name may mean another video.
     max_grade_by_column = {"file": SURE_MATCH, "source": LIKELY_MATCH}
     if not is_repack:
-        # No face track was left out of this dataset, so a face that is not at its marked position must have moved.
+        # A build has all face tracks of its entries. So if none is at a mark's position, the face track with the same
+        # entry and number is probably the marked one, with another face box. In a repack, the marked one may simply be
+        # missing.
         max_grade_by_column["seat"] = LIKELY_MATCH
     for column, max_grade in max_grade_by_column.items():
         # A pair is a face track (``first``) and a mark (``second``) with the same value in the column, which overlap in

@@ -97,7 +97,8 @@ def recognise_people(
 
     Args:
         names: The ids or names of the people.
-        listed_tracks: The tracks that have one of these names in the user's list of videos, with their video numbers.
+        listed_tracks: The ids of the tracks that have one of these names in the user's list of videos, after
+            :meth:`VideoIdentities.add_video_numbers` has made them differ between namesakes.
         earlier_keys: The receipt keys of earlier takedowns of these people.
         taken_down_tracks: For each dataset, the tracks that it loses because of earlier keys alone.
         matcher: Finds the face tracks in other builds of their footage. It receives their marks.
@@ -139,8 +140,8 @@ def recognise_people(
     # Another build of the footage may have the same face tracks under another person id.
     is_requested = _expand_to_same_value(face_track_names, is_named | is_listed)
     is_theirs = is_requested | mask_earlier("lane")
-    # A face track that is the only one, or that the list names, was not found by comparing faces. It counts as sure
-    # below.
+    # The column ``sure`` rates the comparison of faces. No comparison was needed if the people have just one face
+    # track, or for a track that the user's list names, so these count as sure below.
     is_only_face_track = len(people["name"].filter(is_theirs).unique()) == 1
     grades = matcher.mark_and_match(PERSON_MARK, distinct_tables, is_theirs)
     is_theirs |= grades == SURE_MATCH
@@ -154,8 +155,9 @@ def recognise_people(
         is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
     is_doubtful |= _mask_linked_by_may_be(people, is_named)
 
-    # Follow the doubts into other builds. A face track that only matches a mark leaves none itself, or the doubt would
-    # creep from shot to shot.
+    # Follow the doubts into other builds. A face track that overlaps a mark of the person (its grade is above 0) leaves
+    # no mark of doubt. Two builds may split the shots differently, so marks made from matches would spread the doubt
+    # from shot to shot.
     leaves_mark = _expand_to_same_value(face_track_names, is_doubtful) & ~is_theirs & (grades == 0)
     is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
     is_doubtful = _expand_to_same_value(face_track_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
@@ -181,8 +183,9 @@ def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
 def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
     """Return a mask of the face tracks that list a requested person in ``may_be``.
 
-    The mask also has the face tracks of everybody who is in the ``may_be`` of all face tracks of a requested person.
-    Only a sure match joins the faces of two sources, so one person may have many ids.
+    The mask also has the face tracks of each person X whom all face tracks of a requested person list in ``may_be``. X
+    may be the same human under another id, because the clustering joins the faces of two sources only if the match is
+    sure.
 
     Args:
         people: The face tracks of all datasets.
@@ -251,10 +254,11 @@ def _find_stand_in_face_tracks(
 
 
 def _find_common_may_be(face_tracks: pa.Table) -> pa.Array:
-    """Return the ids that are in the ``may_be`` of all the given face tracks of some person.
+    """Group ``face_tracks`` by person, and return each id that is in the ``may_be`` of all face tracks of one group.
 
-    These links must be followed from this side, because somebody who is split into many ids names only the largest of
-    them in return.
+    The lists are not symmetric: a face track lists only a few people, and tends to omit those who have far fewer face
+    tracks than its own person. So if somebody is split into many ids, a small one may list the largest without being
+    listed in return.
     """
     common_ids_by_person: dict[str, set[str]] = {}
     for person, may_be_ids in zip(face_tracks["person"].to_pylist(), face_tracks["may_be"].to_pylist(), strict=True):
@@ -341,8 +345,9 @@ def _mask_person_face_tracks(people: pa.Table, name: str, earlier_keys: Takedown
     person_ids = find_people_by_name(people, name, include_former=key_of("person", name) not in earlier_keys.keys)
     is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
 
-    # Add the face tracks that a later clustering has taken from the id, unless a reviewer has split them off since. A
-    # request by name also spares those that have another name now.
+    # An id from an earlier release may have lost face tracks when the faces were clustered again, and the table's
+    # metadata lists these for each such id. Add them, unless a reviewer has split them off since. If the request is not
+    # for such an id itself, also spare those that now belong to somebody with another name.
     former_face_tracks = get_former_face_tracks(people) or {}
     face_track_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_face_tracks.get(person_id, ())]
     was_theirs = _mask_among(people["lane_id"], pa.array(face_track_ids, pa.string()))

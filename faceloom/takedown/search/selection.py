@@ -92,7 +92,8 @@ class TakedownSelection:
     def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
         """Return the track id of each row whose ``person_id`` from the user's list is one of ``persons``.
 
-        A name may be written with or without its ``DATASET/`` prefix. The ids have the numbers of their videos added.
+        A name may be written with or without its ``DATASET/`` prefix. The ids are passed through
+        :meth:`VideoIdentities.add_video_numbers`, so that they differ between namesakes.
         """
         names = pa.array(persons, pa.string())
         columns = self._ledger["person_id"], qualify_names(self._ledger, "person_id")
@@ -358,7 +359,8 @@ class TakedownSelection:
         )
         keys |= {key_of("unlicensed", clip_id) for clip_id in unlicensed_entries.unique().to_pylist()}
 
-        # Close the sources that lose a face which nothing would recognise in new samples.
+        # Close the sources that lose single tracks or face tracks. Nothing is left to compare faces with, so a later
+        # build could not tell whether a new sample of the source shows it.
         in_closed_source = self._find_closed_rows() | self._expand_to_same_bytes(
             (self.reasons == _RECOGNISED) | (self._loses_face_track & (self.reasons == ""))
         )
@@ -395,7 +397,10 @@ class TakedownSelection:
         )
 
     def collect_keys_without_checksums(self) -> frozenset[str]:
-        """Return the keys that would stand for the names of the affected videos whose checksums are unknown."""
+        """Return all keys that match an affected video by its name or ids alone, for the videos without a checksum.
+
+        The takedown need not have all these keys, so the caller intersects them with its own.
+        """
         return self._videos.list_keys_without_checksums(self._mask_affected() & (self.reasons != "licence"))
 
     def spare_namesakes(self, root: int, keys: frozenset[str]) -> tuple[frozenset[str], list[str]]:
@@ -424,7 +429,7 @@ class TakedownSelection:
         return self._ledger.filter(in_dataset).filter(self.reasons[in_dataset] == "")
 
     def get_neighbouring_samples(self) -> pa.Table:
-        """Return the rows of the samples that stay in files which lose something for a reason other than its licence."""
+        """Return the rows of the samples that stay in files which lose something for a reason other than a licence."""
         in_affected_file = self._expand_to_same_bytes(self._mask_affected() & (self.reasons != "licence"))
         return self._ledger.filter(pa.array(in_affected_file & (self.reasons == "") & mask_kept(self._ledger)))
 

@@ -84,7 +84,10 @@ class VideoIdentities:
         self.spared_keys = [self._find_spared_keys(index, earlier, is_repeat) for index in range(len(surveys))]
 
     def add_video_numbers(self, values: pa.ChunkedArray, rows: pa.Table, root: int | None = None) -> pa.ChunkedArray:
-        """Return ``values``, changed so that they differ between the rows of namesakes. Nulls stay null.
+        """Return ``values`` with a suffix that differs between the rows of namesakes. Nulls stay null.
+
+        The suffix is a NUL character, followed by the video's number if the row's source name stands for several
+        videos. If there are no namesakes at all, the values are returned unchanged.
 
         Args:
             rows: The rows to which the values belong, with ``dataset`` and ``source_key``.
@@ -128,6 +131,8 @@ class VideoIdentities:
         if not self._number_by_source and not spared_earlier:
             return frozenset(), []
         in_dataset = stays & (self._dataset_indices == root)
+        # A name is contested if it stands for several videos. Examine the rows that stay here although a video of their
+        # contested name loses something, and the rows that an already spared key would match.
         is_contested = to_numpy_mask(
             pc.is_in(self._names, pa.array([name for _, name in self._number_by_source], pa.string()))
         )
@@ -138,7 +143,8 @@ class VideoIdentities:
         spared = set[str]()
         names = []
         for name, name_keys, is_whole in self._iter_name_keys(root, rows, is_untouched):
-            # A video that loses something itself keeps the keys that say so, but none that would bar what stays.
+            # ``is_whole`` says that the video loses nothing, so every candidate that matches it is spared. If it loses
+            # something itself, only the ``source`` and ``clip`` keys are spared, which would bar the rows that stay.
             if hits := {key for key in name_keys & candidates if is_whole or key.startswith(("source:", "clip:"))}:
                 spared |= hits
                 names += [name] * is_whole
@@ -190,7 +196,8 @@ class VideoIdentities:
         own_keys = self._own_keys[root]
         # What an original has lost under a name, its repacks lose too. They may have an earlier version of the file.
         inherited_keys = frozenset().union(*(self._own_keys[index] for index in self.originals[root]))
-        # The keys of tracks are left out, because those are told apart by more than their checksums.
+        # Start with the keys that the dataset's receipts have only in disabled form. Track keys are left out, because
+        # ``identity.py`` tells tracks with the same id apart by their traits.
         spared = {key.removeprefix(SPARED) for key in own_keys if key.startswith(SPARED)} - own_keys - inherited_keys
         spared = {key for key in spared if not key.startswith("track:")}
 
@@ -209,7 +216,8 @@ class VideoIdentities:
         for name, name_keys, _ in self._iter_name_keys(root, rows, rows):
             if not (checksums := checksums_by_name.get(name)):
                 continue
-            # A key means this video if its receipt has the video's checksum, or could not know it.
+            # A key means this video if its receipt has the video's checksum. A key whose receipt knew no checksum for
+            # it also does, unless ``sources.parquet`` shows that another file was taken down under this name.
             content_keys = {key_of(kind, checksum) for kind in ("content", "partial") for checksum in checksums}
             meant_keys = set[str]()
             for receipt in earlier:

@@ -35,7 +35,9 @@ def find_face_tracks_with_voice(
     """
     names = qualify_names(samples, "source_key")
     is_neighbour = pc.is_in(samples["clip_id"], neighbours["clip_id"].combine_chunks())
-    # A video that is removed for its licence gets a `lost` key too, and may have returned under another licence.
+    # Add the videos that have lost something before, which have a `partial`, `closed` or `lost` key. Ignore the `lost`
+    # keys if a licence was taken down: a video that was removed for its licence gets one too, and may have returned
+    # under another licence without having lost anybody.
     kinds = {"partial": samples["file_checksum"], "closed": names} | ({} if keys.knows("licence") else {"lost": names})
     for kind, column in kinds.items():
         values = column.unique().drop_null()
@@ -59,8 +61,9 @@ def find_face_tracks_with_voice(
 def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
     """Yield the ids of the samples that have audio, unless curation has measured that nobody speaks in it.
 
-    A sample with a ``longer`` span counts if any sample of its video in the same block has audio. Exports take that
-    span's audio from the source, and its speech is not measured.
+    ``longer`` in a sample's ``meta.json`` is a longer time span around the sample, which exports may use. A sample that
+    has one counts if any sample of its video in the same block has audio. Exports take that span's audio from the
+    source, and its speech is not measured.
     """
     rows = samples.select(["part", "clip_id"]).sort_by("part").to_pylist()
     for block, block_rows in groupby(rows, lambda row: row["part"]):
