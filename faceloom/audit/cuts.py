@@ -1,7 +1,8 @@
 """Find the cuts that explain why footage is too short for a sample.
 
-The ledger joins consecutive short shots into one stretch, so it does not say where the cuts are. Nor does it say that
-time is left over because of a cut. This module recovers the cuts from the analysed face tracks.
+The ledger joins consecutive short shots into one stretch, so it does not say where the cuts are. Nor does it say when a
+cut is the cause of *leftover* time, which fails no filter but is too short for another sample. This module recovers the
+cuts from the analysed face tracks.
 
 A *segment* here is a :class:`SourceSegment`: a run of a video's frames with one frame size. Its ``sampling.times_s``
 are the times of its analysed frames on the file's clock, and a face track's are a slice of them. Stretches count from
@@ -134,9 +135,10 @@ def find_cuts(shots: _Shots, stretches: Sequence[Row]) -> list[ShotBoundary]:
 def add_cut_times(dataset: Path, config: CurationConfig, stretches: Iterable[Row], clips: Iterable[Row]) -> list[Row]:
     """Return the stretches, with their cuts added to those that were rejected for short shots or are left over.
 
-    The times are ``(start, end)`` pairs under the key ``cuts_s``, and ``jump_cuts_s`` repeats those of any jump cuts.
-    They come from the stored analysis, so no video is read, and only the blocks with such stretches are opened. A
-    stretch stays unchanged if its analysis cannot be read or shows no cut.
+    The times are ``(start, end)`` pairs under the key ``cuts_s``, with equal values for a hard cut. If any are jump
+    cuts, ``jump_cuts_s`` has the start time of each of these. The cuts come from the stored analysis, so no video is
+    read, and only the blocks with such stretches are opened. A stretch stays unchanged if its analysis cannot be read
+    or shows no cut.
 
     Args:
         stretches: Stretches in chronological order. A leftover one is explained best if its neighbours are included.

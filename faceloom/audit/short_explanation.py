@@ -230,7 +230,8 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
     value = rounded(max(rejected_values), math.ceil) if rule.at_most else rounded(min(rejected_values), math.floor)
     setting_paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
 
-    # The value of this rule is a ratio of statistics to their thresholds, so scaling all of them by it just passes.
+    # The value of `motion` is the measured motion as a fraction of the required motion, and must reach 1. So footage
+    # with the value 0.6 just passes if all the rule's minimums are multiplied by 0.6.
     if rule.name == "motion" and value > 0:
         threshold_paths = [path for path in setting_paths if path != "motion.mode"]
         return f"multiply each of these settings by {value:g}: {', '.join(threshold_paths)}"
@@ -240,7 +241,8 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
         if max(rejected_values) < (_MIN_EXPORT_CLIP_S if config.export.frames else _MIN_SAMPLE_S):
             return "no setting would keep this footage"
 
-        # `export.frames` lists the lengths of the clips for another trainer, and the option `--frames` sets it.
+        # `export.frames` lists the lengths of the clips for another trainer, and the option `--frames` sets it. With
+        # `export.takes`, each continuous span that passes becomes one clip of variable length (a take).
         if config.export.takes:
             return "pass a small number as --frames, for shorter clips instead of takes"
         if config.export.frames:

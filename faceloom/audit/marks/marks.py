@@ -85,16 +85,17 @@ def _make_decision(mark: ReviewMark, made_cuts: Mapping[str, ReviewDecision]) ->
     review = mark.review
     is_sample = mark.outcome == "kept"
     place = mark.place
+    # A sample's origin is its time span before a reviewer cut it by hand.
     if is_sample:  # Its place needs the sample's origin, so that the decision follows it through cuts.
         place = get_sample_place(place.model_dump() | {"source_key": place.source, "clip_id": place.sample}, made_cuts)
 
-    # Leave the time span out of a sample's id. Otherwise, after the footage was cut differently, the same row of the
-    # table would be imported again, and drop whichever sample then has the video's id. The stretches of a video share
-    # its id, so they need their place.
+    # Choose what the decision's id is hashed from. For a sample, that is only the sample's id. If its time span were
+    # included, the same row of the table would be imported again after the footage was cut differently, and would drop
+    # whichever sample then has that id. All stretches of a video share the video's id, so they are told apart by their
+    # place.
     subject = [place.dataset, place.source, *place.span_s, place.face] if review.is_of_stretch else place.sample
 
     # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.
-    # The place is the time span and the face that the mark is about.
     return ReviewDecision(
         action="keep" if review.keep else "drop",
         of="clip" if is_sample else "stretch",

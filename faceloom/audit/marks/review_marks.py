@@ -263,8 +263,9 @@ class _MarkSubjects:
         if not np.isnan(overlaps_s).all():
             return int(candidates[np.nanargmax(overlaps_s)])
 
-        # The candidates have no times, and were found by id alone. A stretch's id is also that of its video's first
-        # sample, which lies elsewhere, so a decision on a stretch must not match a kept row.
+        # The candidates have no times, and were found by id alone. A decision on a stretch carries the id of its video.
+        # The video's first sample has the same id but shows other footage, so such a decision must not match a kept
+        # row.
         for row in candidates.tolist():
             if not self._has_stretches[row] and not (was_rejected and self.rows["outcome"][row].as_py() == "kept"):
                 return int(row)

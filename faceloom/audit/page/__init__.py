@@ -9,4 +9,6 @@ videos (``examples.py``).
 
 To decode a frame, all frames since the previous key frame must be decoded too. Their number is the frame's *preroll*. A
 *budget* limits how many frames may be decoded for a page (``budget.py``).
+
+A source is *withheld* if it may show somebody who was taken down. The page then shows no frames from its file.
 """

@@ -68,7 +68,8 @@ class ExampleCandidates:
         stretches = pa.Table.from_struct_array(pc.list_flatten(stretch_lists))
         parents = pc.list_parent_indices(stretch_lists).to_numpy()
 
-        # A rejected row is represented by its stretches, unless one of them is its former sample.
+        # A rejected row is represented by its stretches, unless one of them is its former sample. The row itself is
+        # then recorded as failed, because failed rows never become examples.
         is_represented = np.isin(np.arange(len(rows)), parents) & ~np.asarray(
             pc.is_in(rows["clip_id"], stretches["sample"].combine_chunks())
         )

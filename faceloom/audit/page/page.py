@@ -89,7 +89,7 @@ def write_page(
     Args:
         say: Receives progress messages.
         most_rows: If there are more samples than this, the page embeds the added columns of a random subset.
-        review: The minimum number of examples to show, if there are that many.
+        review: The minimum number of examples to show, if there are that many. With 0, the page has no examples.
         frames_of: Ids of ledger rows, source keys or ``dataset/key``. The timelines then have a thumbnail for each of
             their stretches, and for no others.
         export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.

@@ -53,8 +53,9 @@ CREATE TABLE their_lanes AS SELECT * FROM lanes SEMI JOIN shown USING (person);
 CREATE TABLE their_sources AS
     SELECT person, dataset, source_key, sum(t1_s - t0_s) AS seconds FROM their_lanes GROUP BY 1, 2, 3;
 """
-"""Computes each person's totals from the tables ``pictured`` (one row per sample) and ``lanes``, and puts the people
-with the most time into ``shown``. The placeholder is their maximum number.
+"""Computes each person's totals from the tables ``pictured`` (one row per sample) and ``lanes`` (one row per face
+track), and puts the people with the most time into ``shown``. The placeholder is their maximum number. ``worth`` is a
+sample's score as a portrait, ``kept_s`` the duration of a person's samples, and ``seen_s`` that of their face tracks.
 """
 _PERSON_QUERIES = (
     "SELECT * FROM shown ORDER BY round(kept_s, 3) DESC, round(seen_s, 3) DESC, person",

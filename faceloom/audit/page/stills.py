@@ -185,8 +185,8 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
     )
     note = "" if len(pending_times_s) == len(distinct_times_s) else "the video ends before this time"
 
-    # Each pass reads all remaining times. Another pass is needed only after a decoding error, which costs one time. A
-    # time selects the last frame that starts at or before it, and the 1e-6 absorbs rounding.
+    # Each pass reads all remaining times. After a decoding error, the time that failed is skipped, and another pass
+    # reads the rest. A time selects the last frame that starts at or before it, and the 1e-6 absorbs rounding.
     while pending_times_s:
         indices = np.searchsorted(frame_times_s, np.array(pending_times_s) + 1e-6, "right") - 1
 

@@ -1,4 +1,8 @@
-"""Assemble the HTML of the audit page from its assets. A build hashes it, without importing what fills the page."""
+"""Assemble the HTML of the audit page from its assets.
+
+A build hashes the empty page to notice when the assets have changed. This module is separate so that it can do so
+without importing the code that computes the page's contents.
+"""
 
 from collections.abc import Mapping
 from importlib.resources import files

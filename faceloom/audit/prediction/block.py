@@ -180,7 +180,8 @@ def _has_same_sampling(segment: SourceSegment, config: CurationConfig) -> bool:
     source_fps = segment.statistics["source_fps"]
     sampling = segment.sampling
 
-    # A video is sampled before its faceless spans are split off, so its segments have the rate of the whole.
+    # `SKIPPED_KEY` marks the segments of a video from which spans without a face were split off. The frame rate was
+    # chosen before that, so use the duration of the whole, which the statistics hold.
     duration_s = segment.statistics["duration_s"] if SKIPPED_KEY in segment.statistics else sampling.duration_s
 
     # A video that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of

@@ -70,10 +70,11 @@ class GainEstimate(NamedTuple):
     """The seconds of footage that a change of settings may gain.
 
     Attributes:
-        sure_s: The gain that reselection has shown, extrapolated. It is negative for a loss.
+        sure_s: The gain that selecting the windows of some videos again has shown, extrapolated to all videos. It is
+            negative for a loss.
         open_s: Further footage that may pass, but lacks the analysis that would tell.
-        untried_s: The losses within reach according to the ledger. This replaces the other two if too little was
-            reselected.
+        untried_s: The rejected footage that the new settings are likely to admit, judging by the ledger alone. It is
+            set only if too few videos were selected again, and the other two fields are then 0.
     """
 
     sure_s: float

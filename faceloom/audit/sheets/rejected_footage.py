@@ -154,7 +154,9 @@ def write_sheets(
     taken_down = read_takedown_keys(dataset)
     blocks = [rows_by_id.get(row["clip_id"], {}).get("part") for row in ledger_rows]
 
-    # The receipts of early versions name no files, so any source that has a sample may have lost another to a takedown.
+    # The receipts of early versions name no files, so `may_show` cannot tell which sources have lost somebody. With
+    # such a receipt, withhold the frames of every row for which a stretch is drawn, as its video may have lost a
+    # sample.
     has_vague_receipts = not all(
         TakedownKeys.of([receipt]).knows("file") for receipt in read_receipts(dataset) if receipt.keys
     )

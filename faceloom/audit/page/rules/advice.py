@@ -50,7 +50,8 @@ def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, d
     ):
         return [WITHOUT_WATERMARKS]
 
-    # With `export.frames`, the limit is the length of the trainer's clips, and the card advises on that instead.
+    # With `export.frames`, the limit is the length of the trainer's clips, and the card advises on that length instead
+    # of a setting.
     if is_length_rule(rule) and (config.export.frames or value < _MIN_USEFUL_LENGTH_S):
         return []
     if not is_looser and not tally.limit / _MAX_STRICTER_FACTOR <= value <= tally.limit * _MAX_STRICTER_FACTOR:

@@ -167,8 +167,9 @@ class MomentFinder:
         if rule.display.curve not in POSE_CURVES:
             return None
 
-        # A sample without these tags stores its poses in another convention, and its value may come from them or from
-        # poses that were fitted in its crop. Try both, and take those that come closer to the recorded value.
+        # `POSE_TAGS` marks a sample whose poses follow the current convention. In a sample without these tags, the
+        # recorded value may come from the stored poses, or from poses in the current convention, which can be fitted
+        # again from the landmarks. Try both, and take those that come closer to the recorded value.
         poses = [pose]
         if not POSE_TAGS.items() <= meta.items():
             with suppress(UserError):  # The landmarker's model file may be missing.
@@ -261,7 +262,8 @@ class MomentFinder:
         starts = range(middle, middle - _MAX_WINDOW_LEAD - 1, -1)
         # The last window of a shot ends where the shot does, so try the end of the stretch too.
         candidate_spans = [(span[1] - config.window.min_frames, span[1])]
-        # Takes are checked in sections of a sample's length.
+        # Try the shortest and the longest window. With `export.takes`, a clip has a variable length, but the rules
+        # check it in sections of at most `FRAMES` frames.
         lengths = {
             config.window.min_frames,
             min(FRAMES, config.window.min_frames) if config.export.takes else config.window.frames,

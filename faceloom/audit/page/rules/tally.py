@@ -239,7 +239,8 @@ class RuleTallyBuilder:
             }
         )
 
-        # The rows are needed too, because `faceloom apply` rejects rows and leaves their stretches as they were.
+        # The rows are needed too. `faceloom apply` gives rows new rules, values and thresholds, but updates only the
+        # stretches of former samples.
         for rejections in (stretches, rows):
             values, limits = (rejections[name].to_numpy() for name in ("value", "threshold"))
             for name, indices in _iter_indices_by_name(rejections["rule"]):

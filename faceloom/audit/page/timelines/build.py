@@ -203,7 +203,8 @@ def _add_face_paths(
     """Add the :class:`FacePath` of its face track to each stretch as ``path``, as far as the stored analysis has one.
 
     A stretch also gets ``shown_s``, the part of its time span from which to take its thumbnail so that it shows the face.
-    A stretch in which the face was lost should show just that, unless it is needed for a portrait in ``people``.
+    A stretch with the rule ``face_lost`` gets none, so that its thumbnail can show the face missing. The exception is a
+    person in ``people`` who has no portrait and no other stretch to crop one from.
     """
     # Start with the longest stretches, which are the first to get thumbnails.
     stretches = [stretch for rows in wanted_stretches for stretch in rows.values() if stretch["face"]]

@@ -49,7 +49,10 @@ class TimelineSource:
     stretch is missing if the stored analysis was not available for it.
     """
     cuts: dict[int, dict[str, Any]] = field(default_factory=dict)
-    """Maps a stretch's index within this source to the additional keys that describe its cuts."""
+    """Maps the index of a stretch that cuts have made too short to a dictionary with those cuts. ``cuts_s`` has the
+    ``(start, end)`` of each cut or transition, and the optional ``jump_cuts_s`` has the times of the jump cuts among
+    them. They are used only in the stretch's description.
+    """
 
 
 @dataclass
@@ -148,10 +151,13 @@ def _pack_source(
     """Convert the stretches of one source to the compact lists that the page reads.
 
     Returns:
-        The source's entry in the page's list (dataset, name, and seconds by cause), and its timeline. There, each
-        stretch is a list of its start, end, line, ``lane``, cause, description, video index, sample id, whether its
-        position is estimated, face box in thousandths of the frame, whether that box is the one in the thumbnail rather
-        than the face track's median, thumbnail time and thumbnail index.
+        The source's entry in the page's list (dataset, name, and seconds by cause), and its timeline. The timeline has
+        the ids of the source's videos (``clips``), its ``note``, the ``people`` from :func:`assign_lines_by_person`,
+        and the ``stretches``. Each stretch is a list of its start, its end, the line in which it is drawn, its face
+        track's number, its cause, its description, its video's index in ``clips``, its sample's id, whether its
+        position is estimated, its face box in thousandths of the frame, whether that box is the one in the thumbnail
+        rather than the face track's median, its thumbnail's time, and its thumbnail's index in the page's list of
+        images.
     """
     # A row's `seconds` counts each instant of the source once, so it can be less than its length. `sample` is the id of
     # its sample, if any, and `estimated` marks a sample whose position in its video is a guess.

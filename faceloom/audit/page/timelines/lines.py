@@ -89,7 +89,11 @@ def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list
 
 
 def _shows_nobody(stretch: Mapping[str, Any]) -> bool:
-    """Return whether no video shows anybody during a stretch. The page draws such a stretch across all lines."""
+    """Return whether a stretch has no face track, and overlaps no stretch that has one.
+
+    Such an overlap is possible because several videos of the manifest may cover the same time of a source. The page
+    draws a stretch that shows nobody across all lines.
+    """
     # Overlapping stretches share their `seconds`, so one that has its full length overlaps no stretch with a face.
     return bool(
         stretch["lane"] is None and stretch["seconds"] >= stretch["t1_s"] - stretch["t0_s"] - _TIME_TOLERANCE_S / 2

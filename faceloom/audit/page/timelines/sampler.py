@@ -85,8 +85,9 @@ class TimelineSourceSampler:
         num_recorded = np.bincount(
             batch_source_indices, pc.fill_null(pc.list_value_length(recorded_stretches), 1).to_numpy()
         )
-        # A row with a ``lane`` is already among its video's recorded stretches, unless a repack (a partial copy of the
-        # dataset) has dropped those.
+        # Each row without a list of stretches was counted as one. But the stretch of a row with a ``lane`` is already
+        # in its video's list, so such rows are subtracted. A repack (a partial copy of the dataset) may lack these
+        # lists, so the estimate is never less than the number of rows without one.
         num_rows_with_face_track, num_rows_without_stretches = (
             np.bincount(batch_source_indices, mask.to_numpy())
             for mask in (pc.is_valid(face_track_numbers), pc.is_null(recorded_stretches))
