@@ -318,8 +318,9 @@ def make_undos(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
     if not (batch := find_batch(state.decisions, decision_id)):
         raise Conflict("nothing was undone, because that decision is not in the dataset", spent=True)
 
-    # Leave the batch's own undos out of this check. A cut may have undone an earlier one, which must not return if the
-    # cut was replaced in turn.
+    # Refuse an undo that would change nothing. The batch of a cut may also hold an undo of the pending cut that it
+    # replaced: if cut B replaced cut A, undoing B's batch brings A back. That must not happen if B has since been
+    # replaced too, so leave the batch's own undos out of this check.
     undos = {decision: ReviewDecision(action="undo", undoes=decision.id) for decision in batch}
     main_undos = [undo for decision, undo in undos.items() if decision.action != "undo"] or undos.values()
     if list_active_decisions([*state.decisions, *main_undos]) == state.in_force:

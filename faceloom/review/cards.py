@@ -4,8 +4,8 @@ The export is *behind* where it lacks a reviewer's decision. *Training* means Fa
 dataset.
 
 ``state.verdicts.drops`` maps the row of a dropped sample to the decisions that drop it. ``state.stills.kept`` has the
-stills that passed the filters, whatever their status, and ``found`` and ``used`` count by person all of these and those
-that are trained on.
+stills that passed the filters, whatever their status. ``state.stills.found`` counts these by person, and
+``state.stills.used`` counts only those that are trained on.
 """
 
 from collections import Counter

@@ -179,7 +179,8 @@ class CutTarget:
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
 
-        # A sample keeps its origin, by which the decisions about it find it again.
+        # A sample keeps its origin (its time span before any cut), by which earlier decisions about it find it after
+        # the cut. A sample that is cut from a stretch gets a new origin.
         source = self.row["source_key"]
         origin_s = self.replaces.origin_s if self.replaces else make_new_origin(cut.t0_s, source, self.decisions)
         decision = ReviewDecision(

@@ -68,8 +68,9 @@ class ProxyAddress:
     def may_send(self, host_name: str) -> bool:
         """Return whether a request that comes through the proxy may have this name in its ``Host`` header.
 
-        A proxy either passes its own host name on, or replaces it with an IPv4 address. Any such address is safe,
-        because another site can point only its name at this machine.
+        A proxy either passes its own host name on, or replaces it with an IPv4 address. Any IPv4 address is safe to
+        accept: the check defends against DNS rebinding, in which another site makes its own host name resolve to this
+        machine, so those requests carry that name.
         """
         return host_name == urlsplit(self.origin).hostname or bool(re.fullmatch(r"\d+(\.\d+){3}", host_name))
 

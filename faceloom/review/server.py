@@ -192,7 +192,8 @@ def _is_writable(dataset: Path) -> bool:
 
 
 def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
-    """Rewrite the dataset card, which says how many samples training gets, and the cards of an export in shards.
+    """Rewrite the dataset card, which says how many samples training gets, and the cards of an export that is packed
+    into tars.
 
     A :class:`UserError` is reported through ``say`` instead of being raised.
     """

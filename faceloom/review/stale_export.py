@@ -1,7 +1,7 @@
 """Write the terminal note that says when an export is behind the reviewers' decisions.
 
-A build keeps its export beside the folder ``dataset``. A rejected photo that a reviewer keeps also needs an update to
-become a still.
+A build keeps its export beside the folder ``dataset``. ``faceloom review --update-export`` applies the decisions to it.
+That command also makes a still from each rejected photo that a reviewer has kept.
 """
 
 from contextlib import suppress

@@ -321,7 +321,9 @@ class ReviewState:
         """
         replaced = self.samples.replaced
 
-        # The second test, which reads files, excludes a sample whose video has been overwritten since.
+        # ``recut_ids`` has the former ids of the samples that were replaced only to apply a cut. Any other id is looked
+        # up directly. So is one whose video has been overwritten since, which ``list_recut_ids`` omits; that test comes
+        # second because it reads files.
         if pc.index(replaced.recut_ids, clip_id).as_py() < 0 or clip_id not in list_recut_ids(replaced.read_samples()):
             return self.samples.find_row(clip_id)
         former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_blocks))
