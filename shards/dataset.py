@@ -232,7 +232,7 @@ class TakedownEntry(Record):
 
 
 class LaterRun(Record):
-    """The blocks that one version has written into a dataset that was begun with other algorithms.
+    """The blocks that a newer version of Faceloom has written into a dataset that was begun with older algorithms.
 
     The thresholds and models are those of the dataset. ``config`` and the fingerprints have the same meaning as in
     :class:`DatasetRecord`.
@@ -305,7 +305,7 @@ class DatasetRecord(SealedRecord):
 
     @property
     def has_former_angles(self) -> bool:
-        """Whether the run that began the dataset measured head angles in another way than today, as before 0.7.0."""
+        """Whether the dataset was begun before 0.7.0, which changed how head angles are measured."""
         return self._fix_level < 2
 
     @property
@@ -414,7 +414,8 @@ class DatasetRecord(SealedRecord):
         if not self.complete or not (root / NEXT_RECORD_NAME).exists():
             return self
         next_record = self.load(root, NEXT_RECORD_NAME)
-        # A run may have finished without removing its own record. Ignore that record, whatever has changed since.
+        # A run may have finished without deleting `dataset.next.json`. The last of that record's `continues` is the
+        # checksum from which the run started, so the record is obsolete if the dataset has since left that checksum.
         is_superseded = bool(next_record.continues) and next_record.continues[-1] in self.continues
         return self if is_superseded or next_record.manifest == self.manifest else next_record
 

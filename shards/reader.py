@@ -145,8 +145,9 @@ class ShardedDataset:
         saved_skips = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
         loaded_at = time.time()
 
-        # The keys of `saved_skips` are the checksums that the run's datasets had when it began. `UNNAMED` stands for
-        # that of a dataset which the state does not name, because it had no recorded changes then.
+        # The keys of `saved_skips` are the checksums that the run's datasets had when it began. A dataset may be
+        # missing there if it had no skipped samples and no recorded changes then. `UNNAMED` covers that case: it stands
+        # for the dataset's checksum before its first recorded change.
         join = Join.load(files, layers, expect or {}, [*(saved_skips or ()), UNNAMED] if resuming else ())
 
         # `join.checksum` is the dataset's checksum now, which differs from `join.base` if it has changed since the run
@@ -156,8 +157,9 @@ class ShardedDataset:
         )
         self.join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
 
-        # Without the name, a resumed run would work out anew which samples training leaves out, and would take the
-        # dataset as it was before its first recorded change. `has_history` says that the run began after such a change.
+        # If a loader's state lacks this dataset's checksum, a resumed run does two things that can change its
+        # numbering. With `leave_out`, it works out anew which samples to skip. And it reads the dataset as it was
+        # before its first recorded change, which is wrong if the run began after that change (`has_history`).
         self.is_named = leave_out or join.has_history
         """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
         # A build marks its dataset as complete before it adds captions and finds people and copies. A resumed run
@@ -227,7 +229,8 @@ class ShardedDataset:
     def serialise_left_out(self) -> skipped.SkippedSamples:
         """Return the dataset's checksum and skipped samples, in the form in which a loader's state stores them.
 
-        The result is empty if a resumed run needs neither. See :data:`UNNAMED`.
+        The result is empty if no sample is skipped and ``is_named`` is False. A resumed run then finds the checksum
+        through :data:`UNNAMED`.
         """
         skipped_by_block = {block.base.part: block.skipped for block in self.join.blocks if block.skipped}
         return skipped.serialise_skipped(self.join.base, skipped_by_block) if skipped_by_block or self.is_named else {}

@@ -247,7 +247,8 @@ def encode_field(name: str, value: Any) -> bytes:
 def decode_field(name: str, data: bytes) -> Any:
     """Decode the stored bytes of a field into an array, a dictionary, or the unchanged bytes of a video or image.
 
-    This is the inverse of :func:`encode_field`. Arrays are read-only views of ``data``.
+    This is the inverse of :func:`encode_field`. Arrays are read-only views of ``data`` or, for a ``.npy.gz``, of its
+    decompressed bytes.
 
     Raises:
         ValueError: If the bytes do not match the extension, or the schema does not allow the value. The message names

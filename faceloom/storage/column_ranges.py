@@ -61,8 +61,8 @@ def fetch_columns(path: Path, columns: Collection[str]) -> BinaryIO:
     if len(head := read_range(path, 0, _WHOLE_BYTES)) < _WHOLE_BYTES:
         return BytesIO(head)
 
-    # These errors can mean that the ranges come from different versions.
-    # Fetch the uncached tail before and after the columns. If it differs, the file was replaced in between.
+    # The file may be replaced while its ranges are fetched, so fetch its tail, bypassing the cache, before and after
+    # the columns. If the two differ, or mixed versions cause one of the suppressed errors, download the whole file.
     with suppress(OSError, ValueError, pa.ArrowException):
         size_and_tail = _fetch_tail.__wrapped__(path)
         source: BinaryIO = _fetch_sparse_file(path, columns, *size_and_tail)

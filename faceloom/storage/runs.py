@@ -191,7 +191,8 @@ class WorkerRun:
             description: Names the failed transfer in the message.
         """
         # The outage is worth waiting for if the storage asks for fewer requests, or has worked for a worker. It is also
-        # if the storage has worked for the driver, unless this worker's credentials are missing or unknown.
+        # worth waiting for if the storage has worked for the driver, unless this worker's credentials are missing or
+        # unknown.
         has_wrong_credentials = lacks_credentials(error) and not has_expired(error)
         if (
             is_throttled(error)

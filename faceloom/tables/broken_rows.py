@@ -78,7 +78,9 @@ class RowBreakChecker:
     def _is_fragment(self, cells: Sequence[str], *, is_spaced: bool) -> bool:
         """Return whether a row seems to be the beginning or the rest of a text with a line break.
 
-        People omit the last cells of a row if they are empty, so a short row is accepted if it has a proper name.
+        A row is suspect if it has too few cells, or if it has a space after its first separator (``is_spaced``), as
+        prose does, while the previous row has none. People omit the last cells of a row if they are empty, so a suspect
+        row is still accepted if its name is a file name, or has the same form as the name above it.
         """
         is_short = len(cells) < self._width
         if not is_short and (not is_spaced or self._is_above_spaced):
@@ -94,7 +96,9 @@ class RowBreakChecker:
         if any(form and form in ("file", form_above) for form, form_above in zip(forms, forms_above, strict=True)):
             return False
 
-        # The rest of a sentence fills the row if it happens to have commas, as in "in a car, smiling".
+        # The rest of a sentence can have enough commas to fill all columns, as in "in a car, smiling". Such a full row
+        # counts as a fragment only if its name cell is not empty and does not fit: the row above has a file name and
+        # this one has none, or the row above has any name and this one has only prose.
         is_unnamed = "file" in forms_above or (any(forms_above) and not any(forms))
         return is_short or (is_unnamed and bool(cells[positions[0]]))
 

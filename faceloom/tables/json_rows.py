@@ -112,7 +112,8 @@ def _find_rows_in_object(
     # Find the keys whose values are collections of rows.
     tables = {key: rows for key, value in document.items() if any(map(is_row, rows := _list_member_objects(value)))}
 
-    # Such a key holds no rows after all, so it is a heading, unless all the document's values are objects.
+    # No key holds rows, so a key such as `videos` is a heading after all, and the document is one row. But if all its
+    # values are objects, these are the rows.
     if not tables and score_headings(list(document)):
         return _list_member_objects(document) or [document]
     if (

@@ -32,7 +32,9 @@ from faceloom.shards.format.tar_check import Problem, cannot_read
 from faceloom.storage.whole_files import file_names, files_below, parquet_source, remove_files, write_table
 
 _ERASED_VERSION = "erased"
-"""The version of a block whose rows were erased. No reader asks for such a volume, and the next update fills it in."""
+"""The version of a block whose rows were erased. A volume's file name is a hash of its blocks' versions, so readers
+never open a volume with this one. The next update reuses the volume's other blocks, and makes the erased ones again.
+"""
 _DAMAGE_ERRORS = pa.ArrowException, OSError, ValueError, KeyError
 
 

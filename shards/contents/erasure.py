@@ -76,7 +76,9 @@ class DatasetErasure:
     Such a table need not be read unless its block is in ``blocks``.
     """
     removed_track_ids: Sequence[str] = ()
-    """The ids of the tracks among the removed face tracks. Those of an emptied block have no ledger row."""
+    """The track ids of the removed face tracks. ``rows`` may not have them all: ``verify --forget shards`` deletes the
+    ledger rows of damaged blocks, but leaves their face tracks in ``people.parquet``.
+    """
 
     @cached_property
     def removed_ids(self) -> pa.Array:

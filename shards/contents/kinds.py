@@ -57,7 +57,8 @@ class Handling(Enum):
     """Says what a command does with a kind of file for which no function is registered."""
 
     WITH_BLOCKS = auto()
-    """The command's own code handles these files, because they share their checksums and are checked or written together.
+    """The command's own code handles these files, together with the blocks. For example, ``dataset.json`` lists the
+    checksums of the tars and the ledger, so these three can only be checked or written together.
     """
     NOTHING = auto()
     """The command ignores these files."""

@@ -47,7 +47,8 @@ def read_sample_times(root: Path, record: DatasetRecord, rows: pa.Table) -> pa.T
     is_first = _is_first_sample(rows)
     times_s = np.where(is_first[:, None], _get_recorded_times_s(rows), _to_array(rows["t0_s"], rows["t1_s"]))
     if len(missing := np.flatnonzero(is_first & np.isnan(times_s[:, 0]))):
-        # The window of a build for a trainer may be longer than the frames that the sample stores.
+        # With `window.frames` above 49, a sample stands for a longer span than the frames that it stores. The key
+        # `longer` of its `meta.json` then has the times of that span.
         has_long_windows = record.config.get("window", {}).get("frames", FRAMES) > FRAMES
         ids = rows["clip_id"].take(missing).to_pylist()
         entries = _iter_meta_entries(root, ids, rows["part"].take(missing).to_numpy())

@@ -82,7 +82,7 @@ class SampleTable:
         return self.sources.left_out if scope == "training" else self.sources.barred
 
     def count(self, scope: Scope = "training") -> int:
-        """Return the number of samples in ``scope``."""
+        """Return the number of samples in ``scope``. For a complete dataset, the table must cover all blocks."""
         if not self.record.complete:
             return sum(map(len, self.iter_batches(["clip_id"], scope)))
         return sum(file.samples for file in self.record.shards) - len(self.read_left_out(scope))

@@ -261,7 +261,9 @@ def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDeci
 
 
 def iter_segment_revisions(root: Path, block_by_segment: Mapping[str, int]) -> Iterator[tuple[int, list[RowDict]]]:
-    """Yield blocks, latest first, each with the ledger rows of the given segments and of all that cuts have replaced.
+    """Yield the number and the relevant ledger rows of each affected block, the latest block first.
+
+    The relevant rows are those of the given segments, and those of every segment that was replaced for a cut.
 
     The cuts of an unfinished run do not count.
 

@@ -65,6 +65,7 @@ def read_left_out(
 
     Args:
         blocks: The blocks to consider, or None for all. Passing all blocks saves a listing, which some storages refuse.
+            Worse copies are returned whichever block they are in.
         barred: The result of :func:`read_barred`, if it is already known.
         replaced: The dataset's replaced rows, if they are already known.
         copies: The rows of ``copies.parquet`` to use, for a caller that asks about few samples. By default all are read.
@@ -129,7 +130,8 @@ def read_dropped(
     kept or cut it. Replaced samples never count as dropped.
 
     Args:
-        blocks: The blocks to consider, or None for all.
+        blocks: The blocks in which to look for dropped samples, or None for all. Their worse copies may be in any
+            block.
         replaced: The result of :meth:`ReplacedRows.read_samples`. If None, both it and ``restored`` are read.
         restored: The ids of replaced rows that count again, because the user wants the samples of an overwritten video.
         copies: The rows of ``copies.parquet`` to use. By default all are read.

@@ -40,8 +40,8 @@ def list_replaced_ids(revisions: Iterable[Revision]) -> pa.Array:
 def select_outdated(samples: pa.Table) -> pa.Table:
     """Return the replaced samples whose source may show something else now, as opposed to those that were only recut.
 
-    A recut sample is outdated too if its source has changed since, which shows in a sample of the same or a later block
-    that was not merely recut.
+    A recut sample is outdated too if its source has changed after the cut. That is assumed if the same source has a
+    sample in the same or a later block that was replaced for another reason than a cut.
 
     Args:
         samples: The result of :meth:`ReplacedRows.read_samples`.

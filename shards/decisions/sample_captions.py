@@ -56,8 +56,8 @@ class SampleCaptions:
         self._cuts = [decision for decision in decisions if decision.action == "cut"]
 
         # Samples are replaced when their manifest entry is processed again, and restored if they count again after
-        # that. They tell whether a video has changed since a reviewer captioned it, so they are read only if there are
-        # such captions.
+        # that. The replaced samples show whether a video has changed since a reviewer captioned it, so they are read
+        # only if a reviewer has written a caption.
         replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored

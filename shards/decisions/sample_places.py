@@ -107,8 +107,9 @@ def iter_sample_spans(
     # `record.ledger` has the checksum of each fragment of the complete dataset, and the catalogue covers exactly these
     # blocks.
     if record is not None and blocks == list(range(len(record.ledger))):
-        # Only tables that get stored in the catalogue must match the record. Do not check the fragments here, because a
-        # takedown may be replacing them right now.
+        # For a missing volume, `SAMPLE_SPANS_TABLE.make` would check each fragment against the record's checksum. Only
+        # rows that get stored in the catalogue need that check. Skip it here, because a takedown may be replacing the
+        # fragments right now.
         unverified_table = replace(SAMPLE_SPANS_TABLE, make=lambda _root, block, _sha256: read_ledger([block]))
         yield from (
             _unpack_ids(table.select(columns)) for table in Catalogue(root, record).read(unverified_table, columns)

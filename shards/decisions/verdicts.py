@@ -239,9 +239,9 @@ def find_people_at_anchors(
 class DecisionResolver:
     """Applies reviewers' decisions to a table of samples, and caches which samples each decision concerns.
 
-    A source may have changed since a decision, and no build may have been able to tell whether a place still shows the
-    same. Drops then still hold at that place, but a caption or an approval holds only for the sample that the reviewer
-    saw.
+    A source file may have changed since a decision, so that it is unknown whether the decision's place still shows the
+    same footage. To be safe, a drop then still applies to whatever is at that place, but a caption or an approval
+    applies only to the sample that the reviewer saw.
 
     Args:
         samples: The samples, with the columns of :data:`SAMPLE_SPANS_SCHEMA`.
@@ -289,7 +289,8 @@ class DecisionResolver:
         - A sample is approved once decisions to keep samples cover all of it.
         - A caption applies to the samples that lie mostly within the sample that the reviewer saw.
         - A decision that stores the origin of its sample follows that sample through cuts, and through their undoing.
-        - If an active cut has made no sample in this dataset, a drop or keep of its sample also applies to that footage.
+        - A reviewer may drop or keep the sample of a cut that this dataset has not made, for example because a build
+          with other settings refused the cut. The decision then applies to the samples that overlap the cut's footage.
         - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
         """
         self._index_decisions(
@@ -362,9 +363,11 @@ class DecisionResolver:
     def _can_lift_drop(self, keep: ReviewDecision, drop: ReviewDecision) -> bool:
         """Return whether the decision ``keep`` lifts ``drop`` where they overlap.
 
-        Keeping a sample lifts any drop, and keeping a shot or a person only a drop of the same scope. A keep that has
-        only the id of an outdated sample says nothing about the other samples of its source, so it lifts only the drops
-        of that sample.
+        Keeping a sample lifts any drop, and keeping a shot or a person only a drop of the same scope.
+
+        A place that has no time and names an outdated sample matches every sample of its source, because any of them
+        may be the same footage. The reviewer has not approved all of these, so a keep with such a place lifts only the
+        drops that name the same outdated sample.
         """
         outdated_ids = {place.sample for place in keep.places if place.t0_s is None} & self._outdated_ids
         return keep.of in ("clip", drop.of) and (
@@ -438,9 +441,11 @@ class DecisionResolver:
     def _find_rows_at_unmade_cuts(
         self, decision: ReviewDecision, unmade_places: Mapping[tuple[str, str], Sequence[FaceSpan]]
     ) -> dict[int, _Spans]:
-        """Map each automatic sample that has the footage of a dropped or kept cut, in place of the cut, to the overlap.
+        """Return the rows that a drop or keep reaches if its sample came from a cut that this dataset has not made.
 
-        This happens if a build with other settings refuses the cut. The result must not be cached, as undos change it.
+        That happens if a build with other settings refuses the cut. The decision then applies to the samples that
+        curation has chosen by itself in the same footage. The result maps the row of each of these to its overlap with
+        the decision's place. It must not be cached, because undoing the cut changes it.
         """
         spans_by_row: dict[int, _Spans] = {}
         for place in decision.places if decision.of == "clip" and decision.action in ("drop", "keep") else ():
@@ -481,8 +486,9 @@ class DecisionResolver:
         else:
             rows = self._find_overlapping_rows(place, min_overlap)
 
-        # A place without an origin means its footage. It follows only the cuts that store one, so that a file without
-        # any keeps its meaning.
+        # Add the samples that cuts have made from the sample at `place`. This needs an `origin_s` in the place or in
+        # the cut. If neither has one, as in decisions from before origins were stored, only the match by time above
+        # applies.
         made_by = self._cut_by_sample.get(str(place.sample))
         origin_s = place.origin_s or (get_cut_origin(made_by, place.source) if made_by else place.span_s)
         for row, cut_place in cut_places.items():

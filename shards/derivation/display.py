@@ -45,7 +45,10 @@ def make_plan_table(
 
 
 def summarise_layer(plan: LayerPlan[Any]) -> Iterator[str]:
-    """Yield the numbers of encoded and failed samples of a complete layer, the first failures, and how to retry them."""
+    """Yield the numbers of encoded and failed samples of a complete layer, the first failures, and how to retry them.
+
+    Every sample that has not failed counts as encoded, including a skipped one.
+    """
     layer = plan.record.layer
     outcomes = read_outcomes(plan.dataset, layer, len(plan.blocks))
     failed_rows = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()

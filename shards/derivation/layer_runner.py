@@ -112,7 +112,8 @@ class LayerRunner[PlanT: LayerPlan[Any]](SampleRunner[Any, SampleOutcome]):
         root = str(self.output.absolute())
         record = self.plan.record
 
-        # `apply_placement` keeps the task off barred nodes, and on the preferred node if there is one.
+        # `apply_placement` adds the Ray options that keep the task off the nodes which the run has excluded, and place
+        # it on the preferred node, if one is set.
         return apply_placement(_write_block_task).remote(root, record.layer, block, results, payloads, record.run)
 
     def make_deputy(self) -> Self:

@@ -66,8 +66,8 @@ class ClipShardList(SealedRecord):
     """
     # An empty value is not written, so that a file from before this field keeps its bytes and its checksum.
     origins: dict[str, LicenceCounts] = Field({}, exclude_if=lambda origins: not origins)
-    """The licence counts of each volume, for the dataset card. It is empty if a released version began the export,
-    because its samples have no licence.
+    """The licence counts of each volume, for the dataset card. It is empty if the export was begun by a version from
+    before this field, whose exported samples do not state their licence.
     """
 
 

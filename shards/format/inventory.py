@@ -78,8 +78,9 @@ class Inventory:
     decisions: int = 0
     """The number of review decisions that were saved."""
     untraced: int | None = None
-    """The first block of new footage to which the existing decisions have yet to be carried over, or None. A build
-    sets it before the dataset grows and clears it after that step, so that the step is not lost if the build is killed.
+    """The first block that has yet to be searched for footage that reviewers have decided on, or None. Added videos may
+    repeat such footage, and the decisions are then carried over to them. A build sets this before the dataset grows and
+    clears it after the search, so that the next build does the search if this one is killed.
     """
 
     def list_files_under(self, name: str) -> list[str]:

@@ -37,7 +37,8 @@ def lease_for_takedown(root: Path) -> Iterator[None]:
     """Keep all writers away from the dataset during the ``with`` block. Raise :class:`UserError` if one is at work."""
     with ExitStack() as stack:
         stack.enter_context(lease_for_writing(root, _TAKEDOWN_COMMAND))
-        # Released versions do not look for a takedown, so the leases of layers are held even if they are free.
+        # Writers of earlier versions do not check the main lease for a takedown. To keep them out, take the lease of
+        # every layer, even if its lease file does not exist yet.
         share_paths = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
         for path in sorted(share_paths):
             stack.enter_context(Lease(path, _TAKEDOWN_COMMAND))

@@ -31,7 +31,9 @@ BUILD_JOB_NAME = "build"
 _ANY_CHECKSUM = "any"
 """The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
 _LATER_STEPS = ("choosing stills", "exporting", "writing the audit page")
-"""The steps after the last ones during which release 0.7.0 still left ``whole`` at None."""
+"""The values of ``step`` in a job's state for the steps that follow the last steps. Release 0.7.0 left ``whole`` at
+None during these, so in its job files only ``step`` shows that the dataset may be read.
+"""
 _COPIES_FILE = "copies.parquet"
 """Written by the step that looks for near-duplicates."""
 _SOURCES_FILE = "sources.parquet"
@@ -41,13 +43,18 @@ _SOURCES_FILE = "sources.parquet"
 class BuildJob(JobLease):
     """The job of a build, or of an update that a review starts.
 
-    The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While videos are
-    being added, readers still see that version of the dataset, and may use it, also after a takedown has removed
-    footage from it. The value is None if there is no such version or its choice of samples is about to change, and
-    :data:`_ANY_CHECKSUM` after the last steps.
+    The key ``whole`` of the job's state tells :func:`refuse_unfinished_build` which version of the dataset may be read:
 
-    The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
-    :meth:`inherit` if it finds the file of an unfinished job.
+    - A checksum: the version from before this job, whose last steps had all run. A build that adds videos changes the
+      checksum only when its curation ends, so readers are accepted until then. They are also accepted if only takedowns
+      have changed the checksum.
+    - None: no version may be read. Either none has had all its last steps, or this job's last steps may exclude samples
+      that readers got so far.
+    - :data:`_ANY_CHECKSUM`: this job's last steps are done, so the dataset may be read whatever its checksum is.
+
+    The base class has two methods that set keys of the state. ``save_state`` writes the job file at once, whereas
+    ``update_state`` leaves that to the next periodic renewal of the lease. The base class calls :meth:`inherit` if it
+    finds the file of an unfinished job.
 
     Args:
         doing: The name of the command.
@@ -66,7 +73,8 @@ class BuildJob(JobLease):
         """Record that the last steps are pending.
 
         Args:
-            may_deselect: Whether they may exclude samples of a dataset that has not changed. If not, it stays readable.
+            may_deselect: Whether the last steps may exclude existing samples even if no video was added, as they do
+                with ``--person``. If False, a dataset that still has its old checksum stays readable.
         """
         if may_deselect:
             self.update_state(whole=None)

@@ -153,8 +153,10 @@ def find_unselected_rows(
         or expand_with_copies(term) != term
     ]
 
-    # A row is excluded if a term would be truer for a video that has another name and is in no list, where false ranks
-    # below null, and null below true.
+    # To tell "not this video" from "only that video", evaluate each term twice: for the row itself, and for a blank
+    # version of it, whose names and ids are empty and whose labels are null. Rank the results as false < null < true.
+    # The row is excluded if the blank version ranks higher. For example, `source_key <> 'a'` is false for the video `a`
+    # but true for the blank, whereas `source_key = 'b'` is false for both.
     ranks = [f"coalesce(2 * ({term})::BOOLEAN::INTEGER, 1)" for term in terms]
     blanks = [
         (_BLANK_ID_SQL if name in _ID_COLUMNS else _BLANK_LABEL_SQL).format(f'"{name}"')
@@ -164,8 +166,8 @@ def find_unselected_rows(
     blanks.append(_BLANK_ID_SQL.format('"#footage"'))
 
     def query(is_excluded: str) -> pa.Table:
-        # A user's table of samples has no value for an identical file, which has no samples, and does not mean to
-        # exclude it. So null counts as true for such a file.
+        # A byte-identical copy of an earlier file (`#same_bytes`) has no samples, so a user's table of samples has no
+        # value for it, and the terms may be null. That is not meant to exclude the file, so null counts as true.
         return connection.sql(f"""
             WITH "#unselected_rows" AS MATERIALIZED (
                 SELECT "#id" AS clip_id, "#own_footage" AS "#footage", {is_excluded} AS is_excluded FROM (

@@ -110,7 +110,8 @@ def choose_samples(
 
         # Estimate the number of samples to take, as the budget over a sample's mean cost.
         num_expected = max(1, int(total_limit.left[0]) * len(candidate_traits) // int(total_limit.cost.sum()))
-        # If some samples lack the strength of their expression, activity replaces that category, as all have it.
+        # The category `activity` exists only if some samples have no `expression_strength`. It then replaces the
+        # category `expression`, which is based on that strength.
         skipped_category = "expression" if "activity" in candidate_traits.categories else None
 
         # Tracks count as one more category, which spreads the choice over shots.

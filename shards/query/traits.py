@@ -327,7 +327,8 @@ def _compute_durations(
     stretch_s = stretches["seconds"].take(stretch_index).to_numpy()
     # Only an additional sample has a time span of its own in its row.
     span_s = np.where(rows["of_clip"].is_valid().to_numpy(), numbers["t1_s"] - numbers["t0_s"], np.nan)
-    # A repacked dataset has no stretches. Its samples still last as long as their windows.
+    # The duration of exported clips applies only to rows without a track. A row with a track but no stretch, as in a
+    # repack, falls back on its own span or on the window length.
     export_s = np.where(rows["track"].is_valid().to_numpy(), np.nan, config.get("export", {}).get("seconds", 0))
     window_s = config.get("window", {}).get("frames", FRAMES) / np.nan_to_num(numbers["analysis_fps"], nan=FPS)
     seconds = np.fmin(window_s, numbers["shot_run_s"])
@@ -352,8 +353,8 @@ def _classify_pose(yaw: Floats, pitch: Floats, is_older: npt.NDArray[np.bool_]) 
     """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down.
 
     Args:
-        is_older: Marks the samples with former head angles in a dataset that has newer ones too. They are not
-            comparable with the others, so they get classes of their own.
+        is_older: Marks the samples from before 0.7.0 in a dataset that a later version has continued. That release
+            changed how head angles are measured, so these samples get classes of their own, such as "turned (older)".
     """
     cases = {
         UNKNOWN: np.isnan(yaw),

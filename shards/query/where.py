@@ -67,7 +67,8 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
             if message := footage.describe_leaks(connection, unselected, ids_in_scope):
                 logger.warning("%s", message)
 
-    # The column ``instead`` lists the better samples of a worse copy.
+    # Remove each worse copy that has a better sample which the condition does not select. The column ``instead`` lists
+    # a worse copy's better samples, and ``other_ids`` are the left-out samples that have no unselected one.
     unmatched_better_ids = _subtract(left_out["instead"].combine_chunks().flatten(), clip_ids)
     other_ids = filter_still_left_out(left_out, unmatched_better_ids)["clip_id"]
     return _subtract(clip_ids, _subtract(left_out["clip_id"].combine_chunks(), other_ids))

@@ -58,7 +58,7 @@ class FieldRows:
 
     def array_bytes(self, row: int) -> int:
         """Return the size of the array values of sample ``row``. They are at the end of the member, after the file's
-        header.
+        header. For a compressed member, this is their size after decompression.
         """
         return math.prod(self.array_shape(row) or (0,)) * _ITEM_BYTES[str(self.dtype or FIELDS[self.name].dtype)]
 

@@ -64,7 +64,8 @@ def swap_blocks(
     The caller must hold the dataset's lease.
 
     Args:
-        later_run: What the changed blocks are recorded as, if the dataset was begun with other algorithms.
+        later_run: If the dataset was begun with older algorithms than this version's, the entry of the record's
+            ``runs`` under which the changed blocks are listed. Otherwise None.
     """
     prepared = root / NEXT_FOLDER
     shards = list(record.shards)
@@ -79,7 +80,7 @@ def swap_blocks(
         if (shards[block], sha256) == (record.shards[block], fragment_hashes[block]):
             continue
         if shards[block] == record.shards[block] and has_intact_fragment(root, record, block):
-            # Keep the old rows, which still say why a video was rejected that is gone now.
+            # Keep the old ledger rows. If a rejected video has since been deleted, only they say why it was rejected.
             tar_only_stems.add(block_name(block))
         else:
             fragment_hashes[block] = sha256
@@ -95,7 +96,8 @@ def swap_blocks(
         blocks_with_new_tar = [
             block for block in outcomes_by_changed_block if shards[block].sha256 != record.shards[block].sha256
         ]
-        # A sample of other algorithms may have its old id, but show another window or crop.
+        # If a block had samples from older algorithms, a repaired sample may have the old id but show another window or
+        # crop. Such a block is not searched for gaps, and its samples lose their measures and generated captions.
         remade_blocks = {
             block for block in blocks_with_new_tar if later_run and _may_have_former_samples(root, record, block)
         }
@@ -269,8 +271,9 @@ def _prepare_measures(
 ) -> None:
     """Write the added columns into ``next/``, without the rows that the changed blocks have lost.
 
-    A measure has values only for samples. An imported table also describes rejected videos, by which ``with_copies``
-    finds their copies. It must be joined again unless the repair is known to have made no new manifest entry or sample.
+    A measure has values only for samples. An imported table also keeps its values for rejected videos, because a
+    ``--where`` condition may use them in ``with_copies`` to find the copies of those videos. Such a table stays usable
+    only if the repair is known to have made no new manifest entry or sample. Otherwise the user must import it again.
 
     Args:
         outcomes_by_block: The new ledger rows of each changed block.
@@ -297,9 +300,10 @@ def _prepare_measures(
 
 
 def _may_have_former_samples(root: Path, record: DatasetRecord, block: int) -> bool:
-    """Return whether a damaged block of a dataset that was begun with former algorithms may have had samples of these.
+    """Return whether a damaged block may have had samples from the older algorithms with which the dataset was begun.
 
-    A block of a later run has them only if a reviewer's cut has copied them into it.
+    That holds for every block that none of the record's later ``runs`` lists. A block of a later run has such samples
+    only if a reviewer's cut has copied them into it. Their ledger rows then have a null ``made_by``.
     """
     if not any(block in run.blocks for run in record.runs):
         return True

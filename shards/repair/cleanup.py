@@ -164,7 +164,8 @@ def remove_unfinished_blocks(root: Path) -> None:
             # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
             layer = suffixes.rpartition(".")[0] if is_shard_folder else BASE_LAYER
 
-            # The default spares the tars of a layer that has no record, from which that record can be made again.
+            # A layer without a record is not in `committed_stems`, so the default `{stem}` counts its blocks as
+            # committed. Its tars must stay, because the record can be made again from them.
             if stem.startswith("part-") and stem not in committed_stems.get(layer, {stem}):
                 remove_from_inventory(root, [f"{folder.name}/{name}"])
                 remove_files([folder / name])

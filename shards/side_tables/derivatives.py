@@ -54,8 +54,9 @@ class Derivative(SealedRecord):
     absolute if either is remote. Releases up to 0.7.0 stored it only for exports.
     """
     through: str | None = Field(None, exclude_if=lambda through: through is None)
-    """If this was made from an origin of the dataset, the file name of that origin's entry. Such an entry counts only
-    when the origin is gone.
+    """If the derivative was made not from this dataset but from one of its origins, the file name of that origin's
+    entry. A second cut copies its origin's entries, so that a takedown still finds these derivatives after the user has
+    deleted the origin. Such an entry counts only when the origin is gone.
     """
 
     @classmethod

@@ -216,7 +216,8 @@ class MeasureRecord(SealedRecord):
         if not self.matches_dataset(base) or len(self.parts) < base.manifest.blocks:
             return True
 
-        # Each change appends to both `continues` and `history`, but the oldest versions kept no history.
+        # Look for a repair among the changes since the table was joined. Each change appends to both `continues` and
+        # `history`, but the oldest versions kept no history, so count from the end.
         num_later_changes = (base.checksum, *reversed(base.continues)).index(self.base)
         return any(change.cause == "repair" for change in base.history[::-1][:num_later_changes])
 
@@ -493,7 +494,8 @@ def remove_measure_rows(
         )
         block_hashes = list(record.parts) if record else []
 
-        # Only then is it certain that each file has the rows of the block with the same number.
+        # Only for a complete measure of this dataset is it certain that each file has the rows of the ledger block with
+        # the same number, so that the blocks in `others` can be skipped.
         follows_ledger = record is not None and record.complete and record.matches_dataset(DatasetRecord.load(root))
         for path, source in parquet_sources(block_tables(folder, exclude=others if follows_ledger else ())):
             try:

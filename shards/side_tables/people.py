@@ -220,10 +220,12 @@ def get_chosen_split_ids(people: pa.Table) -> set[str]:
 
 
 def get_former_face_tracks(people: pa.Table) -> dict[str, list[str]] | None:
-    """Return, for each id that goes back to an earlier release, the ids of the face tracks that a later clustering took
-    from it.
+    """Map each person id from an earlier release to the ids of the face tracks that have since moved to another person.
 
-    The result is None unless the table was clustered again from such ids.
+    Earlier releases clustered faces less strictly, so clustering such a dataset again may split a person. The user
+    still knows these face tracks under the old id, so a takedown of that id must remove them too.
+
+    The result is None unless the table was clustered again from the ids of such a release.
     """
     stored_text = _get_metadata(people).get(_FORMER_FACE_TRACKS_KEY)
     return None if stored_text is None else dict(json.loads(stored_text))

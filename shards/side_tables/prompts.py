@@ -1,7 +1,7 @@
 """Read and write ``prompts.json``, which stores the options from which a build makes its captions and prompts.
 
-The file is not covered by the dataset's checksum. A dataset that ``curate`` made, or whose build a released version
-began, has none. The file is *lost* if it is missing although the inventory names it.
+The file is not covered by the dataset's checksum. A dataset that ``curate`` made, or whose build was begun by a version
+from before this file, has none. The file is *lost* if it is missing although the inventory names it.
 
 A *caption* says what a sample shows. A *prompt* is the text that a trainer gets: the caption with the trigger word.
 """
@@ -30,9 +30,11 @@ class PromptsRecord(SealedRecord):
     trigger: str | None = None
     captioner: str | None = None
     described: str | None = None
-    """The fingerprint of the crops and clip lengths that the captions made from measurements describe."""
+    """A fingerprint of the clip lengths, frame rate and crop for which the build has generated captions from the
+    samples' measurements. It is None while these captions are being rewritten for other settings.
+    """
     asked: str | None = None
-    """The fingerprint of the captioning model and of the question whose answers are stored."""
+    """A fingerprint of the captioning model and of the instruction with which it made the stored captions."""
 
 
 def read_prompts(root: Path) -> PromptsRecord | None:

@@ -37,7 +37,11 @@ from faceloom.storage.whole_files import file_names, make_folder, write_atomic
 RECEIPT_FILES = "[!.]*.json"
 """The glob pattern of the receipts in their folder."""
 SPARED = "spared-"
-"""The prefix that disables a key, because the same name or id means other footage in this dataset."""
+"""The prefix that disables a key in one dataset's receipt.
+
+A takedown may cover several datasets, and a name or id of the removed footage may mean unrelated footage in one of
+them. With the prefix, the key matches nothing there, but still shows that the takedown was applied.
+"""
 COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",
@@ -94,10 +98,15 @@ class Receipt(SealedRecord):
     removed_decisions: tuple[str, ...] = Field((), exclude_if=lambda ids: not ids)
     """The random ids of these decisions, by which the removed ones are kept from coming back."""
     complete: bool | None = Field(None, exclude_if=lambda complete: complete is None)
-    """Whether the command ended with nothing in ``left``. It is None in the receipts of released versions."""
+    """Whether the command ended with nothing in ``left``. It is None in receipts from before this field."""
     left: Mapping[str, int] = Field({}, exclude_if=lambda left: not left)
-    """The counts of what remains to be done, under these keys: ``derivatives`` that were not reached, ``unsearched``
-    places, ``doubtful`` tracks, folders with ``unexplained`` files, and ``links``.
+    """The counts of what keeps the takedown from being complete, under these keys:
+
+    - ``derivatives``: derivatives that were not cleaned.
+    - ``unsearched``: videos that were not searched for the person.
+    - ``doubtful``: tracks that stay, but may show the person.
+    - ``unexplained``: cleaned folders whose files do not agree with their rows.
+    - ``links``: the files in :attr:`links`.
     """
     unsearched: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
     """The keys of the places that were not searched for the person. The person's embeddings are gone, so no later
@@ -116,7 +125,11 @@ class Receipt(SealedRecord):
     links: tuple[LinkedFile, ...] = Field((), exclude_if=lambda links: not links)
     """The links behind which removed footage stays."""
     keys_without_checksums: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
-    """Those of ``keys`` that stand for videos whose checksums are unknown, although the receipt has those of others."""
+    """Those of ``keys`` that stand for videos whose checksums are unknown.
+
+    Each known checksum gives a ``size`` key. If the receipt has no such key, readers assume that no video's checksum is
+    known, so this list can stay empty.
+    """
 
     @property
     def name(self) -> str:
@@ -132,8 +145,8 @@ def key_of(kind: str, name: str) -> str:
 
     - ``source``, ``person``, ``licence``, ``clip``, ``track`` and ``file``: something that was taken down. Sources and
       persons are named ``DATASET/NAME``.
-    - ``closed``: a source that keeps its samples but gives no new ones, because a face was taken down from it that
-      nothing would recognise in another time span.
+    - ``closed``: a source that keeps its samples but gives no new ones. A face was taken down from it, and would not be
+      recognised if it appeared in another time span of the source.
     - ``lost``: a source that has lost some footage, but was not taken down as a whole.
     - ``lane`` and ``doubtful``: a face track that was taken down, and one that may show the person. Both are named by
       :func:`make_face_track_keys`.
@@ -161,9 +174,12 @@ def file_key(path: str) -> str:
 def make_content_keys(checksum: str, sources: Collection[str] = ()) -> set[str]:
     """Return the keys by which a video is recognised from its bytes, whatever its name is.
 
-    A ``size`` key says which files are worth reading for their checksum. A video that is removed entirely gets a
-    ``content`` key. One that stays in part gets a ``partial`` key, and a ``known`` key for each of its names, because
-    the other keys say which part was removed only under these names.
+    Every video gets a ``size`` key, so that only files of that size need to be read for their checksum. A video that is
+    removed entirely also gets a ``content`` key.
+
+    A video that stays in part gets a ``partial`` key instead, and a ``known`` key for each of its names. The keys that
+    identify the removed part, such as those of its tracks, depend on the video's name. So the video may still be used
+    under a ``known`` name, but under a new name the removed part would not be recognised.
 
     Args:
         checksum: The video's ``size:crc32c``.
@@ -207,7 +223,7 @@ class TakedownKeys:
         """Return whether a manifest entry or a sample must stay out of the dataset.
 
         A manifest entry with a ``path`` and no ``outcome`` has not been processed yet. It also stays out if its source
-        is closed to new samples, or if its person's name was taken down from another list.
+        is closed to new samples, or if a person of the same name was taken down, even under another ``dataset``.
 
         Args:
             clip: A row of a ledger or manifest, with those of :data:`COLUMNS`, ``path`` and ``outcome`` that are known.
@@ -228,8 +244,8 @@ class TakedownKeys:
         """Return whether anything was taken down from a video that is known only by its path, such as the driving video
         of a pair.
 
-        Footage moves, and the receipts of released versions name no files. So a path also matches if it ends with the
-        key of a source that was taken down, with or without its extension.
+        Footage moves, and the receipts of early versions name no files. So a path also matches if it ends with the key
+        of a source that was taken down, with or without its extension.
 
         Args:
             corpora: The names of the source datasets (the column ``dataset``) to which the video may belong.
@@ -252,15 +268,15 @@ class TakedownKeys:
         return bool(self.keys) and (not self.keys.isdisjoint(keys) or file_key(clip["path"]) in self.keys)
 
     def is_alias(self, checksum: str, source: str) -> bool:
-        """Return whether something was taken down from a video, and using it under the name ``source`` would let that
-        back in.
+        """Return whether adding a video under the name ``source`` would bring back footage that was taken down under
+        another name.
 
         Args:
             checksum: The video's ``size:crc32c``.
             source: Its present name, as ``DATASET/NAME``.
         """
-        # A source that is barred under this very name lets nothing back in. Otherwise, see `make_content_keys` for the
-        # three kinds.
+        # If this very name was taken down, `has` already keeps the video out. `make_content_keys` explains the kinds
+        # `known`, `content` and `partial`.
         if key_of("source", source) in self.keys:
             return False
         is_known = key_of("known", f"{checksum} {source}") in self.keys
@@ -291,7 +307,7 @@ class TakedownKeys:
         """Return a boolean mask of the rows of a ledger or manifest that were taken down.
 
         The column ``path`` is not read. So unlike :meth:`has`, this does not check for archives, closed sources, or
-        names that were taken down from another list.
+        the names of people who were taken down under another ``dataset``.
         """
         if not self.keys:
             return np.zeros(len(table), bool)
@@ -305,8 +321,8 @@ def _iter_row_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     for column in ("clip_id", "of_clip"):
         if clip.get(column):
             yield "clip", clip[column]
-    # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source bars only manifest entries
-    # that have not been processed yet, which have a `path` but no `outcome`.
+    # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source excludes only manifest
+    # entries that have not been processed yet, which have a `path` but no `outcome`.
     source_kinds = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
     for kinds, columns in ((source_kinds, ("source_key", "duplicate_of")), (("person",), PERSON_COLUMNS)):
         for kind, column in product(kinds, columns):

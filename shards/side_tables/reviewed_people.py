@@ -65,6 +65,8 @@ def drop_review_columns(people: pa.Table) -> pa.Table:
 def get_decision_targets(people: pa.Table) -> dict[str, str]:
     """Return a mapping from the id of a decision that drops or keeps a person to that person's present id.
 
-    It covers the decisions whose person a later split may have separated from the face tracks that the decision names.
+    Such a decision identifies its person by a few of their face tracks. A later split may move those very face tracks
+    to somebody else, and looking them up would then find the wrong person. For a decision that the mapping lacks,
+    callers do look them up.
     """
     return dict(json.loads((people.schema.metadata or {}).get(DECISION_TARGETS_KEY, b"{}")))

@@ -42,8 +42,9 @@ SCHEMA = pa.schema(
 - ``path`` and ``audio_path`` are null unless the source has moved.
 - ``taken_down`` is null unless a takedown has removed footage of the source. It then holds the known checksums of the
   source's files, separated by spaces.
-- ``missing`` marks a file that is gone and has given up its name.
-- ``list`` is a hash of the path of the user's list of videos that had all the source's entries, or 0.
+- ``missing`` marks a source whose file is gone, or whose path now has other footage. Another file may take its name.
+- ``list`` is a hash of the path of the user's list of videos that had all the source's entries. Only that list can take
+  them out of the dataset, by omitting them. It is 0 if there is no such list, and null if none was recorded.
 - A row with ``unread_photos`` is not a source. It names footage with photos that were not read because the build had no
   ``--stills``, and its ``size`` is their number.
 """

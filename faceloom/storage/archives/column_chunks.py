@@ -62,7 +62,7 @@ class ParquetArchive:
         return range(column_index, metadata.num_row_groups * metadata.num_columns, metadata.num_columns)
 
     def get_stored_bytes(self, chunk_number: int) -> int:
-        """Return the size of a chunk in the file, as far as the file's size confirms it."""
+        """Return the stored size of a chunk according to the footer, but at most the file's size, as a footer may lie."""
         group_index, column_index = divmod(chunk_number, self.file.metadata.num_columns)
         stated_bytes = self.file.metadata.row_group(group_index).column(column_index).total_compressed_size
         return int(min(stated_bytes, self.stream.cursor.parts.size))

@@ -148,7 +148,8 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
     if kind == "parquet":
         from faceloom.storage.archives.parquets import scan_parquet  # This loads PyArrow.
 
-        # The scan may hold the node's turn at large row groups, which it must give up also if inserting fails.
+        # While the scan reads a large column chunk, it holds a lock that the whole node shares. Closing the generator
+        # releases that lock even if inserting fails.
         with closing(scan_parquet(parts)) as entries:
             _insert_records(connection, entries)
         return
