@@ -238,12 +238,14 @@ class DatasetCaptioning:
     def _outranks(self, source: str) -> bool:
         """Return whether this run replaces a caption from ``source`` even without ``replace``."""
         if self._name == "table":
-            # A table spares the answers of a model that the user has asked, because only those cannot be recreated.
+            # A table replaces every caption but those that a model gave in `faceloom captions`, because only those
+            # cannot be recreated by running a build or another table.
             return source in ("table", "measured", CAPTION_FROM_LABEL, FROM_FILE) or source.startswith(
                 BUILD_SOURCE_PREFIX
             )
 
-        # Any other source replaces only placeholders. The measured sentences do not, because they are no better.
+        # A model replaces only placeholders. The source "measured" replaces nothing, because its sentences are no
+        # better than placeholders.
         return self._name != "measured" and is_placeholder_source(source)
 
     def take(self, answer: CaptionAnswer) -> None:

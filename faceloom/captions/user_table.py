@@ -44,7 +44,8 @@ class CaptionTableMatch:
         entries: The table's row for each sample that has one, by sample id.
         stored_captions: The captions that were stored for those samples at the time of matching, by sample id.
         notes: Notes for the user on the rows and columns that are not used.
-        use: The record to save once the captions are stored. By it, a build finds captions for later samples.
+        use: The record to save once the captions are stored. It has the table's path, so that a build that adds samples
+            can tell the user to apply the table again.
     """
 
     dataset: Path
@@ -116,7 +117,8 @@ class ParsedCaptionTable(NamedTuple):
     Attributes:
         entries: The rows that have a caption.
         notes: Notes on the rows and columns that are not used.
-        columns: The columns that narrow what the names mean.
+        columns: The columns that say which footage a row means, besides its name: a dataset, folder, person or time
+            span.
     """
 
     entries: list[UserTableRow]
@@ -140,7 +142,8 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     notes = {f"not used: the column {column!r}" for column in table.passed_over if column != table.captions[0]}
     entry_by_names: dict[tuple[object, ...], UserTableRow] = {}
 
-    # With further columns, two rows with the same names may be about different footage, which only matching shows.
+    # `table.files` are the columns that may name a video. If there are further columns, such as times, two rows with
+    # the same names may be about different footage, which only matching shows.
     has_only_names = set(other_headings) <= set(table.files)
     for row in columns.rows:
         if not (names := dict(table.list_names(row))):

@@ -12,8 +12,9 @@ What an export holds:
   size. Both have the same ``clip_id``. A *still* is a single training image.
 - A *target* describes a trainer and one of its models. Its *parts* are the kinds of file that it reads of a clip, such
   as ``video`` or ``caption``. A *packed* export stores them in tar shards instead of loose files.
-- A *reference* is an image or a voice of the clip's person, and its *origin* is the sample that it was taken from.
-  A clip's *driver* is the other video of a pair that shows the same motion.
+- The *generic targets*, ``folder`` and ``webdataset``, are for no particular trainer. They have ``one_folder`` set.
+- A *reference* is an image or a voice of the clip's person, and its *origin* is the sample that it was taken from. A
+  clip's *driver* is the other video of a pair that shows the same motion.
 - The *record* is ``export.json``, with the export's options. Variables named ``base`` hold the dataset's own record.
   The *lease* is the lock file that keeps a second command out of the export.
 - The dataset is stored in numbered *blocks*. For each, ``outcomes/`` has a *fragment*: a Parquet table with one row per
@@ -28,6 +29,8 @@ What can become of a clip (``states.py``):
   The *split* (``--hold-out-people``) gives it a *side*: training or validation.
 - A sample is *dropped* if a reviewer has rejected it. A *worse copy* is a near-duplicate of a better sample, and is
   exported only if that one is not. A *twin* is a sample that the export has under an earlier id.
+- A reviewer's *cut* sets a sample's time or crop by hand. It gives new ids to all samples of the same segment, and the
+  dataset keeps the old ones as *replaced* samples.
 - A *takedown* removes footage from a dataset for good, and leaves a *receipt* there.
 
 *Released versions* are earlier releases of Faceloom, whose exports must still resume.

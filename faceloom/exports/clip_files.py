@@ -172,7 +172,8 @@ def sync_files_with_rows(
 
     Args:
         is_stray: Takes the id of a clip that is neither exported nor set aside, and returns whether to delete its files
-            from the trainer's folders. Those of a clip that waits to be cut or has changed are deleted in any case.
+            from the trainer's folders. It is not asked about a clip that waits to be cut or is in ``changed``, whose
+            files are always deleted.
         changed: The ids of the clips whose rows have just changed.
 
     Returns:
@@ -246,7 +247,7 @@ def _read_set_aside_state(
     voiceless_ids = set[str]()
 
     # A clip is bereft if its references may come from footage that the dataset has lost. The message `LOST` means that
-    # it waits for new references. `voice_sample` is the sample that provides its reference voice, if it has one.
+    # the clip waits for new references. `voice_sample` is the sample that provides its reference voice, if it has one.
     for _, rows in read_outcome_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
             if row["stage"] in SET_ASIDE_STATES:

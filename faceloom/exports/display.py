@@ -78,9 +78,9 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         origin_counts += count_reference_origins(exported_rows)
         num_held_out += len(held_out_rows := filter_side(exported_rows, ExportSide.VALIDATION))
 
-        # The tables have further columns only for the options that need them: the size if the export has sizes of its
-        # own (`shapes`), `silence` with --silent-share, and `frames` if there are `shorter` lengths. `speech` is set if
-        # the prompts quote what is said.
+        # The tables have further columns only for the options that need them: `width` and `height` if the export has
+        # sizes of its own (`shapes`), `silence` with --silent-share, and `frames` if the clips may have several lengths
+        # (`shorter`). `target.speech` is set if the prompts quote what is said.
         if plan.target.speech is not None:
             num_with_speech += sum(map(has_speech_sentence, exported_rows["caption"].to_pylist()))
             num_chinese += sum(map(quotes_chinese, exported_rows["caption"].to_pylist()))
@@ -256,7 +256,8 @@ def report_faults(rows: Iterable[Row], report: Callable[[str], object], *, as_js
 
     Args:
         report: Receives each line of output.
-        as_json: Whether the lines together form one JSON object instead of plain text.
+        as_json: Whether the lines together form one JSON object instead of plain text. Its key ``faulty`` lists the
+            rows with faults, and ``in_order`` is the number of rows without.
 
     Returns:
         The number of rows with faults, and the number without.

@@ -20,9 +20,9 @@ EXPORT_JOB_NAME = "export"
 def open_export_job(out: Path) -> AbstractContextManager[object]:
     """Return the context manager that records the job of ``export-clips`` in ``out``.
 
-    It does nothing unless the folder is an export, empty or absent, so nothing is written where the command will refuse
-    to work. The job watches the export's record, ``export.json``: a command that is refused without having changed it
-    leaves no job file, unless it resumed an earlier job.
+    The context does nothing unless the folder is an export, empty or absent, so nothing is written where the command
+    will refuse to work. If the command raises :class:`UserError` before it has changed ``export.json``, the job file is
+    removed again, unless the command resumed an earlier job.
     """
     with suppress(OSError):
         names = exclude_job_files(file_names(out))

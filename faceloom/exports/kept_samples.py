@@ -59,7 +59,9 @@ class KeptSampleReader:
         drivers = self._drivers
         taken_down = self._taken_down
         (ledger,) = LedgerTable(dataset, [block]).iter_samples(_LEDGER_COLUMNS, taken_down)
-        # The driver of a clip may come from a corpus that has no sample in this block.
+        # A driver is known only by its path, and takedowns may name a video by corpus and key. So collect the corpora
+        # to which a driver may belong. The scope None also reads the ledger rows of rejected videos, because the
+        # driver's corpus may have no sample in this block.
         all_samples = SampleTable(dataset).read(["dataset"], None, [block]) if drivers and taken_down else ledger
 
         # A corpus is a named collection of footage, which the ledger stores in its column `dataset`.
@@ -111,8 +113,9 @@ def _assign_reference_samples(rows: list[dict[str, Any]], held_out: Collection[s
     """Map each sample's id to that of another sample that is known to show the same person in the same source, or else
     to itself.
 
-    The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
-    may be somebody else's. A held-out sample is never paired with one for training.
+    Samples are grouped by their face track. Only those without a track are grouped by their person id, or else by their
+    manifest entry, which is less certain: after a shot change, the only face, or the one in a given box, may be
+    somebody else's. A held-out sample is never paired with one for training.
     """
     # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the manifest entry
     # from which a further sample was taken, and is null for its first one.

@@ -124,8 +124,9 @@ def write_fragment(
         failure = cut.failure
         old_row = rows.get(cut.clip.clip_id)
 
-        # Record why the attempt did not succeed, so that a later run can decide whether to repeat it. A clip with the
-        # state `WAITING` has not been attempted.
+        # The clip was set aside, and the attempt to cut or mend it did not succeed. Keep its row, and record the reason
+        # there, so that a later run can decide whether to try again. A clip with the state `WAITING` has not been
+        # attempted.
         if old_row and is_set_aside(old_row) and (failure or cut.exclusion_reason):
             if cut.clip.state is not ClipExportState.WAITING:
                 old_row["error"] = failure.error if failure else ClipExportState.UNFIT
@@ -165,7 +166,8 @@ def write_fragment(
     # fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
 
-    # A fragment of a released version has no such metadata (None). It gets none now, because it would be incomplete.
+    # A fragment of a released version has no such metadata, so `drivers_of` returns None. It gets none now either,
+    # because the drivers of its earlier clips are unknown.
     old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
     store_fragment(out, block, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
 

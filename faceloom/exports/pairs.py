@@ -55,6 +55,8 @@ SCHEMA = pa.schema(
 def split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
     """Split the stored state of one video of a pair into its two components.
 
+    The state is the text ``SIZE MTIME_NS MAX_SECONDS CHECKSUM``. Older ledgers lack the checksum.
+
     Args:
         side: One of :data:`SIDES`.
 

@@ -101,7 +101,9 @@ class ExportPlan:
     split: ExportSplit | None = None
     """The side of each sample, or None if nobody is held out."""
     encoding: SampleVideoConfig = CLIP_ENCODING
-    """The dataset's ``export.video``. An export with ``shapes`` has its own copy, which it keeps."""
+    """The encoder settings in the dataset's ``export.video``. An export with ``shapes`` ignores them, and keeps those
+    that it was begun with, in ``record.crops.video``.
+    """
 
     @property
     def target(self) -> Target:
@@ -127,7 +129,9 @@ class ExportPlan:
 
     @property
     def brief_record(self) -> ExportRecord:
-        """The record without its hash for every block, which keeps it small enough to send to tasks."""
+        """The record without ``shards``, its hash of each of the dataset's tars, so that it is small enough to send to
+        tasks.
+        """
         return self.record.model_copy(update={"shards": ()})
 
     def make_planner(self) -> ExportBlockPlanner:
@@ -277,8 +281,9 @@ def prepare(
         record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & SKELETON_PARTS)})
         record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.uses_audio})
 
-        # Taking reference images from any block needs the dataset's table of people, which says who is in each sample.
-        # A split needs the origins of images in any case, to keep each on the side of its clip.
+        # The export records where reference images come from if the dataset has a table of people, which says who is in
+        # each sample, and so lets an image come from any block. A split needs these origins even without that table, to
+        # keep each image on the side of its clip.
         record = record.model_copy(update={"hold_out_people": held_out_fraction})
         traces_images = "reference" in target.parts and (held_out_fraction is not None or has_people(dataset))
         records_origins = voice_references or traces_images
@@ -309,8 +314,9 @@ def _make_plan(
     """Create the export or update the existing one, and return the plan for the clips that remain to be cut.
 
     Takedowns are applied as soon as the options are known to fit the existing export, and stay applied if the condition
-    or the selection is then refused. Drops and the choice of people reach an export whose condition is refused, too. An
-    update also removes the clips of stale blocks.
+    or the selection is then refused. If that happens to an existing export with ``--where``, the dataset's other
+    changes (the scope ``all``) are applied before the error is raised. An update also removes the clips of stale
+    blocks.
 
     Args:
         record: The requested options.

@@ -57,7 +57,9 @@ class ExportRecord(SealedRecord):
     crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
     """The sizes and framing of the clips, or None if they have the crops of their samples."""
     skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
-    """Whether the export has had skeletons from its beginning. If not, an update adds those that the model reads."""
+    """Whether the export has had body skeletons (pose videos or keypoint files) from its beginning. If it has not, but
+    the model reads them, an update marks the clips that lack them for mending.
+    """
     selection: SampleQuota | None = Field(None, exclude_if=lambda selection: selection is None)
     """The caps, ``--take`` and ``--seed``, which limit the exported clips."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
@@ -87,12 +89,14 @@ class ExportRecord(SealedRecord):
     hold_out_people: float | None = Field(None, exclude_if=lambda fraction: fraction is None)
     """The approximate fraction of the clips that are held out for validation."""
     held_out_by: str | None = Field(None, exclude_if=lambda unit: unit is None)
-    """What has been held out so far: ``people``, ``sources``, or ``stretches`` for the end of a video."""
+    """The unit by which the clips have been split: ``people``, ``sources`` (whole videos), or ``stretches`` (the end of
+    a video). It is None until a split has been made.
+    """
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
     """The number of leading digits of a clip's id that name the subfolder of its files. 0 means no subfolders."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
-    """The number of takedown receipts that have been applied. In a remote export, only a new one justifies listing all
-    files.
+    """The number of the dataset's takedown receipts that have been applied. If the dataset has more, the export has
+    missed a takedown.
     """
     dataset_id: str | None = Field(None, exclude_if=lambda name: name is None)
     """The dataset's id, which stays the same when videos are added or taken down."""

@@ -148,8 +148,8 @@ class Reframer:
         census_times_s = census_times(probed.pts_s[shown], fps, config)
         sample_boxes = [landmark_box(frame_points, *size) for frame_points in points]
         reader = FrameReader(probed)
-        # The clip's person may be small next to another face, so let every face count as a character and get its
-        # silhouettes.
+        # Silhouettes are searched for only next to characters. The clip's person may be small next to another face, so
+        # drop the limit on a face's size relative to the largest.
         character_config = config.character.model_copy(update={"second_face_area": 0.0})
         frames = reader.frames(np.searchsorted(probed.pts_s, census_times_s))
         census = scan_census_frames(frames, census_times_s, self._face_finder, self._silhouettes, character_config)

@@ -35,8 +35,9 @@ def describe_hold_out(record: ExportRecord) -> str:
 def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
 
-    An earlier record takes over the requested caption, the silent fraction if both records have one, and the dataset's
-    current state if that has changed. It takes over the requested condition if its own selects excluded footage.
+    The earlier record is updated with the requested caption, with the requested ``--silent-share`` if both records have
+    one, and with the dataset's current state. Its ``--where`` is replaced with the requested one only if it is now
+    refused, because it excludes a video by name but selects a duplicate of that video.
 
     Raises:
         UserError: If the folder is unreadable, is not an export, or was exported with other options or from an

@@ -192,7 +192,8 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         self.watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
         if self._has_cut:
-            # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
+            # Check the prompts in the blocks where the last round has mended clips. A clip whose sample now has a new
+            # id was mended with the caption of its old sample, which may be outdated.
             changes.recaptioned_blocks |= self._mending_blocks
         self._mending_blocks = changes.mending_blocks
 
@@ -350,7 +351,10 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
 
 
 def describe_export(plan: ExportPlan) -> Workload | None:
-    """Return the workload of a plan, or None if it needs Ray in any case."""
+    """Describe a plan's work, so that the caller can choose between a local executor and a Ray cluster.
+
+    Returns None if the plan needs Ray in any case, because its storage is remote or it has many blocks.
+    """
     if _needs_tasks(plan) or plan.num_blocks >= _FEW_BLOCKS:
         return None
     sources = LedgerTable(plan.dataset).read(["path"])["path"].to_pylist()

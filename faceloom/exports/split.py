@@ -157,7 +157,9 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     if not is_wanted.any():
         return ExportSplit(_SCHEMA.empty_table(), None)
 
-    # Of each pair of twins, the outcomes may have only the old id, and the split has only the new one.
+    # A reviewer's cut may have given a sample a new id, while the export keeps the clip under the old one. The split is
+    # made over the new ids, so copy each recorded side from the old id to the new one here, and copy the result back at
+    # the end.
     sample_ids = samples.rows["clip_id"]
     twins = find_renamed_samples(dataset, table.sources.replaced)
     old_twins = pa.Table.from_pylist([old_sample for old_sample, _ in twins], _SCHEMA)
@@ -172,7 +174,8 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     unwanted_better_ids = better_ids.filter(~is_among(better_ids, sample_ids.filter(is_wanted)))
     is_counted = is_wanted & ~is_among(sample_ids, filter_still_left_out(left_out, unwanted_better_ids)["clip_id"])
 
-    # A held-out sample that a reviewer has dropped may come back, so it still keeps its lookalikes out of training.
+    # A held-out sample that a reviewer has dropped may come back. So it takes part in the split, which keeps the people
+    # who look like its person out of training.
     is_in_split = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
     rows = samples.rows.filter(is_in_split)
     people = split_people(

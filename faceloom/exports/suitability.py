@@ -28,9 +28,10 @@ def resolve_export_lengths(
 ) -> Lengths:
     """Return the clip lengths in frames that the value of ``--frames`` stands for.
 
-    By default, the clips are takes if the dataset can provide them. Failing that, they have the lengths that the dataset
-    was built for, if there are several and they suit the trainer, or else the longest length that fits. With
-    ``auto``, the lengths that do not fit are skipped.
+    By default, the clips are takes if the dataset can provide them. If it was built for takes but the trainer cannot
+    use them, the clips have the model's usual length, or the longest that fits if that is shorter. Otherwise they have
+    the lengths that the dataset was built for, if there are several and they suit the trainer, or else the longest
+    length that fits. With ``auto``, the lengths that do not fit are skipped.
 
     Args:
         config: The settings with which the dataset was curated.
@@ -86,7 +87,9 @@ def explain_unsuitable_dataset(
             f"measuring lip sync; run: {rebuild}"
         )
 
-    # A dataset that was built for this trainer's fixed length keeps it, so that an earlier build can be finished.
+    # Clips that are too short to give the model its context frames are accepted if the dataset was built for fixed
+    # lengths that suit this trainer, or by a release that did not record its lengths. Otherwise such a build could not
+    # be finished.
     has_own_length = has_former_window_lengths(config) or (
         export.frames
         and not export.takes

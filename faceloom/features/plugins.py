@@ -24,7 +24,9 @@ class PluginPlan(SamplePlan[StoredSample]):
     Attributes:
         config: The settings of the workers, from :func:`make_measuring_config`, with the plug-in among their measures.
         declared: The plug-in's declaration and code.
-        replaces: With ``--replace``, the names of all plug-ins of the command, if it must remember which are replaced.
+        replaces: With ``--replace``, the names of all plug-ins of the command. They are stored in a job file, so that
+            repeating an interrupted command does not replace a plug-in twice (``replacement_job.py``). It is empty
+            without ``--replace``, and for a single measure.
     """
 
     config: CurationConfig
@@ -84,8 +86,8 @@ def make_measuring_config(
 
     Raise :class:`UserError` if a measure is not valid.
     """
-    # Here the face pool does nothing but measure, so it takes the place of the measure pool, and its GPUs if it has
-    # none.
+    # Curation has a pool for faces (`run.face`) and one for measures (`run.measure`). Here only the face pool runs, and
+    # does nothing but measure. If it has no GPUs configured, it gets those of the measure pool.
     face_pool = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
     run_config = config.run.model_copy(update={"face": face_pool, "measure": MeasurePoolConfig()})
     # Copy only these sections, so that none of curation's models counts towards a worker's memory.

@@ -54,7 +54,7 @@ def _load_measure_record(dataset: Path, measure: str, *_versions: bytes) -> tupl
     block would take quadratic time.
 
     Args:
-        _versions: The versions of the two records. They serve only as block of the cache key.
+        _versions: The versions of the two records. They serve only as part of the cache key.
     """
     record = find_measure(dataset, measure)
     return record, None if record is None else record.explain_unusable(DatasetRecord.load(dataset))

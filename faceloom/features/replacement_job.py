@@ -21,7 +21,8 @@ def make_replacement_job(dataset: Path, command: str, name: str, all_names: Iter
         name: The name of the job file, without its suffix.
         all_names: The names of all layers or measures of the command.
     """
-    # The stamp never equals an earlier one, so the file stays after any error.
+    # After a `UserError`, a job removes its file if its stamp function still returns the same value as at the start.
+    # The stamp here is `object`, whose results are never equal, so the file stays after any error.
     job = JobLease(job_path(dataset, name), command, object)
     job.update_state(**{_STATE_KEY: sorted(all_names)})
     return job

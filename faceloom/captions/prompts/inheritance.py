@@ -141,7 +141,9 @@ def _match_by_origin(
     best_by_row = dict[int, tuple[float, Caption]]()
     for old_sample, caption in captioned_samples:
         for place in renaming.rename_face_spans((get_sample_place(old_sample, earlier_cuts),)):
-            # The sample of a cut follows its origin, as for a decision. Any other sample still lies at its origin.
+            # `place` is the earlier sample's face span, under a name that its video has now. A new sample that a cut
+            # has made may lie elsewhere, so the resolver finds it by its origin, and it outranks any overlap (inf). Any
+            # other new sample still lies at its origin, and is compared with the earlier sample's origin by time.
             if cuts:
                 best_by_row |= {row: (np.inf, caption) for row in resolver.find_sample(place) if is_cut[row]}
             span = place

@@ -63,7 +63,8 @@ def identify_voice(
         and (are_lips_talking or speaking_s - omitted_s >= _MIN_SPEECH_S)
     ):
         return "own"
-    # Beyond MAX_LISTENING_S, no prompt quotes the words as the person's own.
+    # "Someone else speaks" must not contradict a prompt that quotes the words as the person's own. An export quotes no
+    # words if the other voice lasts longer than MAX_LISTENING_S, so require at least that.
     is_listening = listening_s - omitted_s > max(_MIN_SPEECH_S, MAX_LISTENING_S)
     return (
         "other" if is_listening and speaking_s <= _MAX_LISTENER_SPEECH_S and lips_hz <= _MAX_LISTENER_LIPS_HZ else None

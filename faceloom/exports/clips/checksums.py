@@ -1,12 +1,13 @@
 """Store the cache keys and checksums of the files in a build's export, so that a later build can copy them instead of
 cutting again.
 
-There is one table per block. Its column ``part`` names a kind of file, and not a block. The table is stored with the
-dataset's analysis, so that an export contains the same files with or without this cache. The block's analysis record
-does not list the table, because the table is written later. Instead, a file is trusted only if it has the checksum that
-was stored with its key.
+There is one table per block. Its column ``clip`` is the hash of a clip's id, ``key`` its cache key, and ``part`` a kind
+of file (not a block). The table is stored with the dataset's *analysis*, the intermediate results of curation, so that
+an export contains the same files with or without this cache. The record that lists a block's analysis files does not
+list this table, because the table is written later. Instead, a file is trusted only if it has the checksum that was
+stored with its key.
 
-A clip appears only as a hash of its id, and is used only while the export's outcomes list it.
+A clip's rows are used only while the export's outcomes list the clip as exported or set aside.
 
 A *cache key* is a hash of everything that a clip's files depend on. The files of a clip that is set aside can still be
 reused.

@@ -170,8 +170,8 @@ class ClipCutter:
     def _write_files(self, kept_sample: KeptSample, file_names: list[str], clock: StepClock) -> Cut:
         """Write a clip's audio, videos, references and caption to the local output folder, and return the result.
 
-        A clip that is set aside is restored from its own files where possible, if the source cannot be read or the clip
-        has never had its skeleton.
+        A clip that is set aside is restored from its own files, if they suffice, in two cases: its source cannot be
+        read, or it was exported before there were body skeletons and now needs one.
         """
         target = self.target
         with clock.step("read"):
@@ -192,7 +192,8 @@ class ClipCutter:
             make_folder((self.out / name).parent)
         with clock.step("sound"):
             if delay_ms := find_audio_delay_ms(spec, target):
-                # A precut is named after the sample's metadata, so one with the unshifted audio is no longer found.
+                # Put the delay into the sample's metadata too. A precut is named after that metadata, so a precut that
+                # was made without this delay is then not found, and the clip is cut again.
                 shift = {"audio_moved_ms": delay_ms}
                 sample_meta = sample_meta | shift
                 spec = replace(spec, meta=spec.meta | shift)

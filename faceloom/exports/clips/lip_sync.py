@@ -40,7 +40,11 @@ def lacks_sync(target: Target, config: CurationConfig) -> bool:
 def plan_sync(
     clips: list[KeptSample], dataset: Path, block: int, target: Target, config: CurationConfig
 ) -> list[KeptSample]:
-    """Return the clips of a block, each with what remains to be done about its sync."""
+    """Return the clips of a block, with what remains to be done about their sync.
+
+    ``lacks_sync`` is set if the sync must still be measured, and ``audio_delay_ms`` if a measured offset must be
+    corrected.
+    """
     if lacks_sync(target, config):
         return [replace(clip, lacks_sync=True) for clip in clips]
     sound = config.sound
@@ -48,7 +52,9 @@ def plan_sync(
     if max_offset_ms is None or not sound.fix_sync or sound.refine_offset:
         return clips
 
-    # The dataset was built for another purpose, so it has left the offsets that viewers would not notice.
+    # The model needs exact sync, but the dataset was built without `refine_offset`, which a build for such a model
+    # sets. Curation has then left the small offsets that viewers would not notice. The ledger has each measured offset,
+    # so correct those that exceed the model's limit.
     (table,) = LedgerTable(dataset, [block]).iter_samples(["sync_offset_ms"])
     delays_ms = {
         row["clip_id"]: round(offset_ms)

@@ -64,13 +64,19 @@ class Precut:
     """The files that are made from the clip's landmarks, keyed by their part."""
 
     def to_bytes(self) -> bytes:
-        """Serialise the precut as a JSON header line, followed by the landmark files and then the video."""
+        """Serialise the precut as a JSON header line, followed by the landmark files and then the video.
+
+        The header is ``[key, frames, [part, size], ...]``, with the size in bytes of each landmark file.
+        """
         header = json.dumps([self.key, self.frames, *([part, len(data)] for part, data in self.landmark_files.items())])
         return b"".join([header.encode(), b"\n", *self.landmark_files.values(), self.video])
 
 
 def store_precut(path: Path, precut: bytes) -> None:
-    """Write a precut's files, and then its note. The note is JSON, preceded by a line with the SHA-256 of that JSON.
+    """Write a precut's files, and then its note.
+
+    The note is a JSON list of the fields of :class:`StoredPrecut` after ``path``, in their order. ``landmark_files`` is
+    omitted if there are none. A line with the SHA-256 of that JSON comes before it.
 
     Args:
         path: The path of the video, from :func:`precut_path`.

@@ -118,8 +118,9 @@ class ClipVideoWriter:
         """Measure the repeated frames of the written video as ``--check`` does, and raise :class:`UnfitError` if there
         are too many.
 
-        The result can differ from curation's, because this sees more than the face, and a shorter time. The check is
-        skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer repeats than the limit.
+        The result can differ from curation's, because it covers the whole crop and not only the face, and only the
+        clip's own time. The check is skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer
+        repeats than the limit.
         """
         max_fraction = self._max_repeated_share
         if max_fraction is None or spec.kept.cut_id or repeat_monitor.is_far_below(max_fraction):
@@ -149,7 +150,8 @@ class ClipVideoWriter:
         parts |= target.parts & {"meta"}
 
         # This is the cache key, so it must cover everything that `_write_videos` reads. `combing` is the plan for
-        # deinterlacing, and `thickness` is that of the lines in control videos.
+        # deinterlacing, and `thickness` is that of the lines in control videos. `get_lip_tags` and `POSE_TAGS` name the
+        # versions of the lip correction and of the head pose's convention.
         inputs: dict[str, Any] = {
             "frames": [
                 sources.get_combined_checksum(probed),

@@ -97,7 +97,8 @@ class ReferenceChooser:
 
         group_ids = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
 
-        # A clip states only its own licence, so a person counts as a different person under each licence.
+        # An export states only the licence of a clip's own source, so its references must have the same licence. To
+        # ensure that, a person counts as a different person under each licence.
         group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
         self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
 
@@ -130,8 +131,8 @@ class ReferenceChooser:
             group_ids, self._is_usable & (speech_s >= _MIN_SPEAKING_S), speech_s
         )
 
-        # With `window.longer_s`, the longer span in a sample's metadata was found around the sample, so the sample's
-        # measurements do not cover it.
+        # A voice may use the `longer` span in a sample's metadata only if the sample's measurements cover that span.
+        # With `window.longer_s` they do not, because the span was searched for around the measured sample.
         self._whole_windows = not config.window.longer_s
 
     def list_barred_samples(self, block: int) -> frozenset[str]:
@@ -164,7 +165,8 @@ class ReferenceChooser:
             for drawn_row in self._image_pool.draw(sample_id, person, video, shot)
             if drawn_row[1] != "the same shot"
         ]
-        # Skip other files with the same footage, because nothing says which stretch of their audio is the clip's own.
+        # A voice must not overlap the clip's own audio. That can be checked within one file, but not for another file
+        # with the same footage, whose times may differ. So skip such files.
         voices = [
             (other_row, proximity)
             for other_row, proximity in self._voice_pool.draw(sample_id, person, video, shot)

@@ -26,7 +26,8 @@ def choose_clips(
         return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
     durations_s = [record.target.count_written_frames(length) / record.target.fps for length in record.lengths]
     if longer_s := config.window.longer_s:
-        # A sample does not say how long its clip can be, so it counts as the longest that the dataset allows.
+        # With `window.longer_s`, a clip may outlast its sample, so the sample's duration does not tell the clip's.
+        # Count every clip as the longest that both the export and the dataset allow.
         durations_s = [min(durations_s[-1], max(longer_s, window_seconds(config)) + 1 / record.target.fps)]
     committed = committed_blocks(out, base.manifest.blocks)
     choice = select_export_clips(dataset, base, out, record.selection, record.where, durations_s, committed)
@@ -59,7 +60,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 
 
 def selects_excluded_footage(dataset: Path, base: DatasetRecord, where: str) -> bool:
-    """Return whether a condition is refused because it selects a duplicate of a video that it excludes."""
+    """Return whether a condition is refused because it excludes a video by name, but selects a duplicate of that video."""
     from faceloom.shards.query.where import SelectsExcludedFootage, select_ids  # DuckDB is slow to import.
 
     try:

@@ -4,12 +4,12 @@ selection stable.
 The same options would select other clips once footage is added or taken down, or once copies (near-duplicates) are
 found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. Later runs follow these rules:
 
-- A selected clip stays selected. Normally, only blocks that are new to the export can add clips.
+- A selected clip stays selected. Apart from the cases below, only blocks that are new to the export can add clips.
 - The samples that were *unwanted* at the time, such as those of other people, are stored too. If selected clips become
   unwanted later, other clips take their place. If unwanted ones become wanted again, all clips are selected afresh,
   because there would otherwise be no room for them.
-- A clip that a reviewer drops causes neither, since the reviewer has seen the clips as they are. It keeps its place in
-  the selection.
+- A clip that a reviewer drops keeps its place in the selection. No other clip replaces it, and restoring it does not
+  start a fresh selection, since the reviewer has seen the clips as they are.
 - A clip that was dropped before the selection may take any remaining room once it is restored. So may a clip that comes
   to match ``--where``.
 - A clip that a reviewer has cut by hand is selected regardless of the limits.
@@ -67,7 +67,8 @@ class ExportClipChoice:
         """Write the selection into the export atomically.
 
         The column ``chosen`` is true for selected clips, false for unwanted ones and null for dropped ones. It is
-        omitted if all would be true.
+        omitted if all would be true. The metadata key ``parts`` holds the number of blocks from which the selection was
+        made.
         """
         chosen_ids = [clip_id for block_clip_ids in self.blocks for clip_id in sorted(block_clip_ids)]
         columns = {"clip_id": pa.array([*chosen_ids, *self.unwanted, *self.dropped], pa.string())}
@@ -139,8 +140,9 @@ def select_export_clips(
     is_available = is_allowed & ~is_dropped
     had_place = earlier.was_chosen | _mask_successors(dataset, traits, earlier.was_chosen & is_unwanted)
 
-    # Determine the clips that are selected in any case, and the candidates for the remaining room. Unless a selected
-    # clip has lost its place, the candidates are those in new blocks and those that waited.
+    # Determine the clips that are selected in any case, and the candidates for the remaining room. All available
+    # samples are candidates if the selection starts afresh, or if a selected clip is no longer allowed. Otherwise only
+    # those in new blocks are, and those that were dropped or did not match ``--where`` last time.
     starts_afresh = not earlier.num_blocks or np.any(earlier.was_unwanted & is_allowed)
     is_candidate = is_available.copy()
     if not starts_afresh and not np.any(had_place & ~is_allowed):
@@ -152,8 +154,9 @@ def select_export_clips(
     # A worse copy of other footage would use up some of the quota.
     is_candidate &= ~traits.mask_samples(left_out["clip_id"])
 
-    # Select the clips. ``choose_samples`` raises if it has nothing to choose from. Without candidates, that is wanted
-    # only in a first selection in which no sample is unwanted or dropped.
+    # Select the clips. ``choose_samples`` raises "the dataset has no samples" if it has nothing to choose from. That is
+    # true only in a first selection in which no sample is unwanted or dropped, so in the other cases it is not called
+    # without candidates.
     is_taken = (
         choose_samples(traits, selection, is_candidate, stays_chosen)
         if is_candidate.any() or not (earlier.num_blocks or (is_unwanted | is_dropped).any())

@@ -28,7 +28,7 @@ PANDAS_NA_VALUES = frozenset(
 class Loader:
     """The behaviour of a trainer's data loader.
 
-    The fields that are described as an *effect* complete the sentence "the trainer ...", as in "leaves it out".
+    The fields that are described as an *effect* complete the sentence "the trainer ...", as in "skips it".
     """
 
     on_broken_row: str
@@ -41,7 +41,7 @@ class Loader:
     """The effect of audio that is too short for its video."""
     no_caption: str = ""
     """The effect of a row without a caption. If it is empty, ``--check`` reports :attr:`on_broken_row` for a video without a
-    caption file, :data:`ON_ROW` for a null caption in a list, and "leaves it out" for an image.
+    caption file, :data:`ON_ROW` for a null caption in a list, and "skips it" for an image.
     """
     empty_caption: str = NO_TEXT_EFFECT
     """The effect of a caption that is present but empty."""
@@ -104,7 +104,7 @@ class Loader:
     skips: frozenset[str] | None = None
     """For a trainer that tries to open every file as media, the extensions that it skips. It is None for other trainers."""
     skips_hidden: bool = False
-    """Whether the trainer skips hidden files and folders, and those named ``controls``."""
+    """Whether the trainer skips hidden files and folders, and those named ``_controls``."""
     all_captions: str = ""
     """The name of a file in the video folder that holds all captions, and overrides the per-video caption files."""
     settings: str = ""

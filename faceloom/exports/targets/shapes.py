@@ -42,7 +42,9 @@ def resolve_export_crops(
     if size is None and framing is None and not dataset_crops.sizes and target.takes_samples:
         return None
 
-    # Crops that were chosen for the face alone say nothing about a crop of the whole person, and the other way round.
+    # `face_share` is set only for a lip-sync model, whose clips follow the face. If the dataset was built with another
+    # value, or without one, its sizes and framing were chosen for another kind of crop. Only its encoder settings are
+    # then kept.
     face_share = target.face_crop.face_fraction if target.face_crop else None
     if face_share is not None and framing not in (None, _FACE_FRAMING):
         raise UserError(f"--framing {framing}: this model's clips always follow the face; remove the option")
@@ -144,7 +146,8 @@ def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
     """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
 
     This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
-    around it. In that case the entries of the longer span replace the sample's.
+    around it. In that case the entries of the longer span, such as its crop, replace the sample's. The span's ``pts_s``
+    has only its first and last time, so ``n_valid`` becomes 2.
     """
     duration_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
     if "longer" not in meta or duration_s * fps + 1 >= frames:

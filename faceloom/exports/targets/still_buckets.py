@@ -26,8 +26,8 @@ _MIN_AREA_FRACTION = 0.8
 _TRIM_STEPS = range(4)
 """How much may be trimmed from the width and from the height, in units of the model's size multiple."""
 _NEW_BUCKET_PENALTY = 0.003
-"""The fraction of pixels that a new bucket must gain, per existing bucket. Without this cost, the free aspect ratios
-would run out.
+"""The cost of a new bucket, as the fraction of pixels that it must gain for each bucket that exists already. Every
+bucket needs an aspect ratio of its own, so without this cost no unused ratio would be left for the largest stills.
 """
 
 

@@ -199,8 +199,8 @@ class Target:
     exact_sync: bool = False
     """Whether the lip sync is corrected to the nearest frame, and not only where viewers would notice the offset."""
     face_crop: FaceCrop | None = None
-    """How the clips follow the face, or None if their crop stands still. Such a target has only the sizes of its
-    presets, one for each, of which the last is the fallback for small faces.
+    """How the clips follow the face, or None if their crop stands still. A target that follows the face accepts only
+    its presets, each of which has a single size. If there are several, the last is the fallback for small faces.
     """
 
     @property
@@ -279,7 +279,9 @@ class Target:
 
     @property
     def max_offset_ms(self) -> float | None:
-        """The largest offset between lips and audio that the model tolerates, or None unless it needs exact sync."""
+        """The largest tolerated offset between lips and audio, which is half a frame. None unless the model needs exact
+        sync.
+        """
         return 500 / self.fps if self.exact_sync else None
 
     @property
@@ -312,7 +314,11 @@ class Target:
         return len(lengths) > 1 and lengths == self.take_lengths
 
     def lacks_context(self, lengths: Lengths) -> bool:
-        """Return whether clips of these frame counts are too short for the frames that the model sees before a window."""
+        """Return whether even the longest of these frame counts leaves no room for the model's context frames.
+
+        Some models see frames from before the window on which they are trained. Their :attr:`min_take` includes these
+        frames, and so exceeds :attr:`usual_frames`. For all other models, the result is False.
+        """
         return (self.min_take or 0) > max(lengths[-1], self.usual_frames)
 
     def get_trained_lengths(self, lengths: Lengths) -> Lengths:
@@ -517,7 +523,7 @@ class Target:
 
     @property
     def lengths(self) -> str:
-        """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
+        """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames (at least 5)"."""
         limits = (
             f" (from {self.min_frames} to {self.max_frames})"
             if self.max_frames

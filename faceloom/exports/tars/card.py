@@ -4,8 +4,8 @@ Face ``datasets``.
 These files are called *cards*. A *spot check* is a reviewer's rating of randomly drawn samples.
 
 ``shard_list`` is the content of the export's ``shards.json``. Its ``fields`` are the members of each sample, and its
-``origins`` hold rows of a source dataset, a licence and a number of samples. Each shard's ``shapes`` pair a frame
-count, height and width with the number of such clips.
+``origins`` map each volume to tuples of ``(source dataset, licence, number of samples)``. Each shard's ``shapes`` are
+pairs of ``(frames, height, width)`` and the number of such clips.
 """
 
 from collections import Counter, defaultdict
@@ -106,8 +106,8 @@ def write_cards(dataset: Path, out: Path, shard_list: ClipShardList, held_out: C
     write_unless_edited(
         out / CARD_NAME, f"---\n{licence}{top_metadata}---\n\n{text}\n", "<!-- {} -->\n", _EDITED_CARD_REMEDY
     )
-    # This file overrides the README's metadata. If that were the only copy and the user edited it, `datasets` would
-    # keep serving dropped clips from its cache.
+    # `datasets` prefers this file's metadata to the README's. An edited README is no longer updated, so if it had the
+    # only copy, the description would stay the same, and `datasets` would keep serving dropped clips from its cache.
     write_unless_edited(out / SHARDS_CARD_NAME, top_metadata, "# {}\n", _EDITED_CARD_REMEDY)
     write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, shard_folder_metadata, "# {}\n", _EDITED_CARD_REMEDY)
 

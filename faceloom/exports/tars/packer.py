@@ -44,7 +44,9 @@ _SHARD_FILE_PATTERN = re.compile(r"((?:\d+x\d+x\d+|mixed)-\d{5,}-\d{4,})\.(?:tar
 _TABLE_NAME_PATTERN = re.compile(r"(?:part|volume)-(\d+)\.parquet")
 """Matches the file name of a block's outcomes or of a volume's table, and captures the number."""
 _VOLUME_BYTES = 1 << 29
-"""The amount of data that the work on one volume's rows counts as, when choosing between the cluster and the driver."""
+"""The size in bytes that is assumed for the work on one volume's rows, when choosing between the cluster and this
+process.
+"""
 
 
 class ClipShardPacker:
@@ -129,7 +131,8 @@ class _SetPacker:
             if (match := _TABLE_NAME_PATTERN.fullmatch(name)) and (block := int(match[1])) < num_blocks:
                 self._blocks[block // contents.BLOCKS_PER_VOLUME][block] = version
         people_version = _read_file_version(dataset / PEOPLE_NAME)
-        # A later manifest may have corrected the licences.
+        # A later manifest may have corrected the licences. The dataset's history records each such change with the
+        # cause "labels".
         history = DatasetRecord.load(dataset).history if record.licences else ()
         label_changes = [index for index, event in enumerate(history) if event.cause == "labels"]
         self._volume_hashes = {

@@ -36,7 +36,7 @@ MIN_CLIPS_PER_SHAPE = 32
 unless the volume has only one shape, or already has a shard of that shape.
 """
 _MAX_MEASURED_CLIPS = 32
-"""The size of a group's clips is estimated from the files of at most this many of them."""
+"""The mean size of the new clips for one kind of shard is estimated from the files of at most this many of them."""
 _MIXED = "mixed"
 _LOST_MESSAGE = "was missing or damaged in its shard, and waits for the export to be run"
 
@@ -126,8 +126,9 @@ def plan_volume(
         slots += list(_assign_shards(out, record, volume.number, slots, new_slots))
     # A shard without clips gets a blank slot, so that it is rewritten and thereby deleted.
     slots += [ShardSlot(shard, shard) for shard in set(volume.shards) - {slot.shard for slot in slots}]
-    # A damaged tar looks intact once it has been rewritten. After a kill, only the unsettled slots show that it may
-    # lack clips.
+    # Unsettle the slots of shards that do not match `shards.json`. Rewriting a damaged tar makes it look intact,
+    # although it may have lost clips. If the run is killed before it records that loss, only these slots make the next
+    # run check the tar again.
     slots = [replace(slot, settled=False) if slot.shard in volume.mismatched_shards else slot for slot in slots]
     if set(slots) != set(stored_slots.values()):
         write_slots(volume.folder, volume.number, slots)

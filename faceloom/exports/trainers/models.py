@@ -49,7 +49,8 @@ BOTH_EXPERTS_NOTE = (
 
 def is_target_model_name(name: str, target: Target) -> bool:
     """Return whether a name that the user typed, such as ``Wan2.2``, refers to the target's model."""
-    # `one_folder` marks the generic targets, `folder` and `webdataset`, which have no model.
+    # `one_folder` marks the generic targets, which have no model, and `face_crop` the lip-sync trainers, which have
+    # their own. Both would otherwise count as Wan, whose `speech` is None too.
     is_video_model = not (target.one_folder or target.face_crop)
     return is_video_model and name.strip().lower().startswith(_NAME_PREFIXES.get(target.speech, ()))
 

@@ -167,8 +167,8 @@ def _render_config_files(export: ExportContents) -> Mapping[str, str]:
     """Return the text of ``dataset.toml``, keyed by its file name.
 
     The clips form a single dataset if they have one length, and the buckets of one resolution include all their sizes.
-    So do the clips of an export that records no buckets. Otherwise each combination of size and length is a dataset with
-    its own list, for these reasons:
+    They also do if ``export.buckets`` is empty, as it is when the export records neither sizes nor lengths and has no
+    subfolders. Otherwise each combination of size and length is a dataset with its own list, for these reasons:
 
     - With several ``target_frames`` in one dataset, the trainer would use the beginning of a long clip once for each.
     - Videos are always scaled to the resolution's area, whatever ``enable_bucket`` and ``bucket_no_upscale`` say.

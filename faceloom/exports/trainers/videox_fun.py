@@ -143,7 +143,8 @@ def _compose_guide(
         repair: Instructions for fixing a bug in the trainer. They are used only if ``experts`` is False.
         small_lora_gb: The size of a LoRA of rank 32, if the model is smaller than Wan's 14B.
     """
-    # An expert's LoRA is saved inside the training state, which is too large to keep forty of, so save less often.
+    # An expert's LoRA is saved inside the much larger training state. The usual interval gives up to 40 checkpoints in
+    # 4000 steps, so save less often: ten times in a run, but at least every 1000 steps.
     save_steps = min(1000, export.steps // 10) if experts else export.save_steps
     # Rank 64 doubles the LoRA's size. A state adds two optimiser buffers. Without a state, the LoRA is saved in two
     # formats.

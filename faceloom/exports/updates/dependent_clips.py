@@ -134,8 +134,9 @@ class ReferenceChecker:
         It is empty unless the licences must be checked, because an input list may have corrected one since a reference
         was chosen.
         """
-        # A dataset without a `history` has recorded no change since it was first complete. The references of an earlier
-        # revision were chosen regardless of licences.
+        # A reference can have another licence than its clip in two cases. The dataset may have changed since it was
+        # first complete, which its `history` records. Or the export has an earlier revision, which chose references
+        # regardless of licences.
         may_differ = self._base.history or self._record.revision < EXPORT_REVISION
         must_check = may_differ and self._scope in ("all", "run")
         return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}

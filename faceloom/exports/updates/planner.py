@@ -102,7 +102,7 @@ class _UpdatePlanner:
         self._lenders = ReferenceChecker(dataset, self._base, record, scope, self._wanted.chosen_ids, split)
 
     def plan(self, *, check_files: bool) -> ExportUpdatePlan:
-        """Return the plan for all committed blocks.
+        """Return the plan for the committed blocks. Stale blocks get no actions, because they are removed whole.
 
         Args:
             check_files: Check that exported clips have their files.
@@ -133,7 +133,9 @@ class _UpdatePlanner:
     def _plan_skeletons(self, changes: ExportUpdatePlan, has_clips: Callable[[], bool]) -> None:
         """Mend the exported clips that lack their skeleton, because the export was begun before there were any.
 
-        A scope that cuts no clips does so only if it writes lists, which would otherwise name missing pose videos.
+        After an update with the scope ``takedowns`` or ``review``, there may be no run that mends the clips. So such an
+        update marks them only if the model reads pose videos and the trainer's lists are rewritten, which would
+        otherwise name missing files. Nothing is done for tar shards.
         """
         missing_parts = self._target.missing_parts
         writes_lists = (
@@ -327,7 +329,7 @@ class _UpdatePlanner:
         return {clip_id for clip_id in clip_ids if self._is_reason_in_scope(clip_id, self._left_out.get(clip_id))}
 
     def _read_samples(self) -> Iterator[pa.Table]:
-        """Yield a table of the dataset's samples for each committed block, without those that were taken down."""
+        """Yield the dataset's samples for each committed block that is not stale, without those that were taken down."""
         yield from LedgerTable(self._dataset, self._blocks).iter_samples(["dataset"], self._lenders.taken_down)
 
 

@@ -1,9 +1,9 @@
 """Preserve exported clips and their edited captions when a reviewer's cut changes their ids.
 
 A reviewer's cut gives new ids to all samples of its segment, the time range of the source that was processed as a unit.
-A clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. If another
-clip has a caption file that the user has edited, that file is backed up, and later moved to the clip that succeeds it.
-If there is no successor, the backup stays.
+A clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. The other
+clips of the segment are cut again. If the user has edited the caption file of such a clip, the file is backed up, and
+later moved to the new clip that succeeds it. If there is no successor, the backup stays.
 
 The dataset still stores the samples with the old ids, and marks them as *replaced*. In :class:`ReplacedRows`,
 ``recut_ids`` are those that a cut has replaced, and ``recut_blocks`` are their blocks.
@@ -87,7 +87,9 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
     span_index = FaceSpanIndex(current_samples)
     ids_without_origin = {clip_id for clip_id, cut in cuts.items() if not cut.places[0].origin_s}
     for old_sample in reversed(old_samples.to_pylist()):
-        # A cut that stores no origin (its sample's span before any cut) may be linked to that sample only by time.
+        # A sample's place is its video, time span and face. The resolver finds the rows of `current_samples` that the
+        # sample has become, by following its origin: its time span before any cut. Not every cut stores an origin. So
+        # if the resolver finds nothing, and the old or the new sample comes from such a cut, match them by time.
         place = get_sample_place(old_sample, cuts)
         rows = resolver.find_sample(place) or [
             row

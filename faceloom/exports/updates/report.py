@@ -21,7 +21,8 @@ class ExportChanges:
         removed: The number of clips that were removed together with their files.
         prompts: The number of changed prompts, including those of stills.
         edited: The caption files that did not get their new prompt, because the user has edited them.
-        copies: The backups of edited files that had to be written again.
+        copies: The backups of edited files that had to be written again. Some may no longer exist, because after a
+            reviewer's cut, the backup of a caption file is moved to the new clip.
         may_have_cache: Whether the trainer may have cached latents of this export.
     """
 

@@ -182,9 +182,10 @@ def remove_taken_down_stills(dataset: Path, out: Path, target: Target, before_ch
 def remove_orphaned_stills(dataset: Path, out: Path, target: Target) -> None:
     """Delete the export's unlisted stills whose images are still in the dataset's folder, but have no row there.
 
-    This happens in a backup that was refreshed by copying over it. Only those images in the dataset distinguish such
-    stills from the user's own. If there are any, the backups of edited files are deleted too, except those of
-    ``dataset.toml``.
+    This happens if a newer version of a build is copied over an older copy: the tables are replaced, but the files of
+    stills that were removed in between remain. Only the leftover image in the dataset shows that such a file in the
+    export is not the user's own. If there are any such stills, the backups of edited files are deleted too, except
+    those of ``dataset.toml``.
     """
     if names := [name for name in storage.file_names(dataset / STILLS_FOLDER) if STILL_FILE.fullmatch(name)]:
         known_ids = {*read_stills(dataset)["still_id"].to_pylist(), *(still.still_id for still in list_stills(out))}

@@ -35,7 +35,8 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bo
     record = read_record(out)
     base = DatasetRecord.load(dataset)
 
-    # Only the chosen clips count towards the fraction of silent clips.
+    # The last choice of clips is read only for --silent-share, because only the chosen clips count towards that
+    # fraction. If the planner gets no choice, the clips that were chosen before stay so.
     chosen = read_chosen_clips(out, record, base) if record.complete and record.silent_share else None
 
     # A takedown changes nobody's side, and must not depend on whether the people can be split.

@@ -33,7 +33,7 @@ class WantedClips:
 
     Args:
         base: The dataset's record.
-        blocks: The blocks that have a fragment.
+        blocks: The blocks that have a fragment and are not stale.
         read_fragment: Returns the fragment of a block.
         chosen: The ids of the clips that the export's condition or selection includes in each block, if they are known.
         silent_share: The maximum fraction of clips in which the person is silent or listens, if the export has one.

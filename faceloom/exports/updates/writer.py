@@ -120,7 +120,9 @@ class _UpdateWriter:
         self._out = out
         self._target = record.target
         self._changes = changes
-        # After a review, the record may still name the dataset as it was before it grew.
+        # The export stays complete only if no clip waits, and every block has a fragment. The scope "review" is exempt
+        # from the latter unless blocks are stale: the dataset may have grown, while the record still names the state
+        # before, for which the export is complete.
         has_all_clips = not changes.incomplete_blocks and (
             (changes.scope == "review" and not changes.stale_blocks)
             or len(changes.blocks) == changes.base.manifest.blocks
@@ -158,8 +160,8 @@ class _UpdateWriter:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
 
-        # A run need not follow the scopes "takedowns" and "review", so they write the lists of an incomplete export
-        # themselves.
+        # The lists of an incomplete export are usually left to the run that cuts its clips. No such run may come after
+        # an update with the scope "takedowns" or "review", so that update writes them itself.
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
             self._begin_change()
         elif not self._record.complete:
@@ -301,8 +303,9 @@ class _UpdateWriter:
             if self._changes.erased_ids or self._changes.lost_reference_ids:
                 remove_edited_backups(out)
 
-        # In an incomplete export, nothing says whom the files without a row show, so they must go. A remote export is
-        # listed for this only if there is a new receipt, or none has been recorded.
+        # In an incomplete export, nothing says whom the files without a row show, so they must go. Listing a remote
+        # export is slow, so it is skipped if the export has applied takedowns before and the dataset has no new
+        # receipt.
         was_complete = old_record.complete and len(self._changes.blocks) == self._changes.base.manifest.blocks
         if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
             sync_files_with_rows(out, self._target)

@@ -166,7 +166,8 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
     config = load(CurationConfig, source, other_overrides)
     workers_config = make_measuring_config(config.model_copy(update={"measures": {}}))
 
-    # That has marked `run.face.gpus` as set, but only the user's own choice may prevent the default of one GPU.
+    # `make_measuring_config` always marks `run.face.gpus` as set, which would keep `with_default_gpus` from giving each
+    # worker a GPU. Remove the mark unless the user has set the GPUs of either pool.
     if all("gpus" not in pool.model_fields_set and not pool.gpus for pool in (config.run.face, config.run.measure)):
         workers_config.run.face.model_fields_set.discard("gpus")
     return workers_config, settings

@@ -37,7 +37,11 @@ class _Suspect(NamedTuple):
 
 
 def refuse_videos_in_labels(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table) -> None:
-    """Raise :class:`BadCell` if a label in a labelled list is or contains the name of one of the ledger's videos."""
+    """Raise :class:`BadCell` if a label in a labelled list is or contains the name of one of the ledger's videos.
+
+    Such a list has a name and a label on each line. An entry has the name in ``names[BARE]``, and its ``value`` is
+    ``("true", label)``.
+    """
     suspects: dict[str, _Suspect] = {}
     for entry in entries:
         label = cast(tuple[str, str], entry.value)[1]
@@ -58,7 +62,11 @@ def refuse_videos_in_unknown_names(path: Path, misses: Sequence[UnmatchedRow], l
 
 
 def _iter_readings(text: str) -> Iterator[list[str]]:
-    """Yield the lists of names that a text with more than one name may contain."""
+    """Yield the *readings* of a text that may hold several names. Each is a list of names that the text may contain.
+
+    For ``a.mp4 b.mp4``, the readings are ``["a.mp4"]`` and ``["b.mp4"]``. For ``a b``, the only one is ``["a", "b"]``,
+    so both words must name videos.
+    """
     candidates = re.split("[\t\ufeff]", _FILE_NAME_END_PATTERN.sub("\\g<0>\t", text))
     for candidate in filter(None, (strip_name(candidate).strip(_PUNCTUATION) for candidate in candidates)):
         if candidate != text:
@@ -75,7 +83,11 @@ def _iter_readings(text: str) -> Iterator[list[str]]:
 
 
 def _refuse_first(path: Path, suspects: Sequence[_Suspect], ledger: pa.Table, advice: str) -> None:
-    """Raise :class:`BadCell` for the first suspect that hides a video, with further advice at the end of the message."""
+    """Raise :class:`BadCell` for the first suspect that hides a video, with further advice at the end of the message.
+
+    A name counts as known if it matches footage in the ledger, or is ambiguous there. A number that matches only with
+    leading zeros added (``NUMBER_LOOSENESS``) does not count.
+    """
     if not (names := list({name for suspect in suspects for reading in suspect.readings for name in reading})):
         return
     known_names = {

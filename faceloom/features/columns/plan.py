@@ -215,8 +215,8 @@ def plan_measure(
         else {block for block in blocks if record.path(dataset, block).name in stored_files}
     )
 
-    # The same vectors keep their saved phrases. If they were made for another state of the dataset, they are computed
-    # again without asking.
+    # If the stored search vectors have the same fingerprint, keep their saved phrases. If those vectors do not match
+    # the dataset, compute them again, even without ``replace``.
     if stored_record is not None and record.has_vectors and stored_record.fingerprint == record.fingerprint:
         record = record.with_phrases(stored_record.phrases)
         done_blocks = done_blocks if stored_record.matches_dataset(base) else set()
@@ -301,7 +301,11 @@ def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any],
 
 
 def _continue_record(record: MeasureRecord, stored_record: MeasureRecord) -> MeasureRecord:
-    """Return ``record`` as it is stored when its values are added to those of ``stored_record``."""
+    """Return ``record`` as it is stored when its values are added to those of ``stored_record``.
+
+    A declaration has constants that mark the version of an algorithm. Those that the stored record predates are left
+    out, so that the fingerprints still match, and the older values are not passed off as those of the new algorithm.
+    """
     if record.declaration is None or stored_record.declaration is None:
         return record
     declaration = continue_declaration(record.declaration, stored_record.declaration)

@@ -39,7 +39,8 @@ class ParsedTable(NamedTuple):
     Attributes:
         table: The table, or None for a bare list.
         entries: Its rows. The ``value`` of each is the tuple of its cells, in the order of ``table.other_headings``.
-        columns: The columns that narrow what the names mean, if the file has a header.
+        columns: The columns that say which footage a row means, besides its name: a dataset, folder, person or time
+            span. It is None unless the file has a header.
         has_labels: Whether the file is a labelled list.
     """
 
@@ -97,8 +98,9 @@ def read_entries(path: Path, name: str) -> ParsedTable:
 def split_off_labels(path: Path, name: str, lines: Sequence[UserTableRow]) -> ParsedTable:
     """Read the lines of a bare list as a labelled list.
 
-    The column ``NAME`` is true for each video, as with a bare list, and ``NAME_label`` has the label. One column for both
-    would be a trap, since ``NOT NAME`` holds for the label 0.
+    With ``NAME`` for the table's name, the column ``NAME`` is true for each listed video, as with a bare list, and
+    ``NAME_label`` has the label. If the label were stored in ``NAME``, a condition such as ``NOT NAME``, which is meant
+    to exclude the listed videos, would let those with the label 0 through.
     """
     entries = []
     for entry in lines:

@@ -268,7 +268,8 @@ def _choose_columns(
     Raises:
         UserError: If a chosen column does not exist, or a name is empty, repeated or taken.
     """
-    # A column only names the rows if its names were matched, or if it helps to identify rows and the ledger has it too.
+    # By default, the columns that merely identify rows are not added. These are the columns by which rows were matched,
+    # and other columns of names or context, such as `dataset`, if the ledger has a column of that name.
     name_headings = {
         *matcher.headings,
         *(
@@ -392,8 +393,8 @@ def _has_other_values(
     """Return whether different or unreadable values are stored under the record's name. An unfinished import does not
     count.
 
-    Without ``replace``, raise :class:`UserError` instead of returning True, unless the stored table is outdated and all
-    its values stay.
+    Without ``replace``, raise :class:`UserError` instead of returning True, except in one case. If the stored table is
+    outdated, because the dataset may have new rows, it may gain values as long as all its stored ones stay the same.
     """
     try:
         stored_record = find_measure(root, record.name)
