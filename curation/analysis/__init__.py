@@ -3,6 +3,9 @@
 Start with ``segment_analyser.py``, which lists the steps. ``segment_reader.py`` provides whatever needs pixels, and
 ``face_tracks.py`` has the result. ``store/`` has the *store*, which caches the results between builds.
 
+The analysis can also be replayed *without the footage*, from the store alone, for example to predict what other
+settings would select. No frame is decoded then, and a result that is not stored raises :class:`NotAnalysed`.
+
 The modules of this package share these terms:
 
 - A *video* is one manifest entry, which is a :class:`Clip`: a time span of a source file.

@@ -147,7 +147,8 @@ class DrivingFaceSelector:
         """Return a list with one note on who was chosen if a scene shows several people, and an empty list otherwise.
 
         Args:
-            role: The words that precede the person's position in the note, such as "the one on the left".
+            role: The words that precede the person's position. With the default, a note may end in "the portrait moves
+                like the one on the left".
         """
         for start, cast in zip(self._scene_starts, self._casts, strict=True):
             shared_frames = [

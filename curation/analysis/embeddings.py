@@ -101,9 +101,10 @@ class FaceTrackEmbedding:
         Args:
             face_track_fraction: The fraction of the face track's frames that the span covers.
         """
-        # The frames that show the second face are not recorded. But there are at least two, each from another of the
-        # face track's equal parts, so they cannot all lie outside a span that lacks at most one part. If it lacks more,
-        # the person has probably changed at a cut where the span ends.
+        # One frame was embedded from each of up to ``FRAMES`` equal parts of the face track. It is not recorded which
+        # of these frames show the second face, but at least two do. They cannot both lie outside a span that lacks at
+        # most one part. A shorter span may show only one face, because the person has probably changed at the cut where
+        # the span ends.
         if self.stranger is None or face_track_fraction < 1 - 1 / FRAMES:
             return None
         return measure_similarity(self.embedding, self.stranger, self.network)

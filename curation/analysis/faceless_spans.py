@@ -26,7 +26,10 @@ from faceloom.video.frame_reader import FrameReader
 from faceloom.video.shared_reader import MIN_SEEK_GAIN_FRAMES
 
 SKIPPED_KEY = "skipped"
-"""The statistic of a stored segment that is 1 if the segment was skipped, and 0 if another segment of its video was."""
+"""The statistic that is 1 for a skipped sub-segment, and 0 for an analysed one.
+
+A segment in which nothing was skipped is not split, and lacks this statistic.
+"""
 _USABLE_HEIGHT_FRACTION = 0.8
 """The fraction of ``character.min_face_px`` from which a face counts as usable. Its size varies between looks."""
 _LOOKS_PER_WINDOW = 2
@@ -106,7 +109,8 @@ class FacelessSpanFinder:
         """The faces in each source frame that was looked at and has no usable one."""
         self._usable_frames: set[int] = set()
 
-        # Other files can only be read from their start, so each further span would decode all earlier ones again.
+        # A file without timestamps (not ``timed``), or with several recordings in it (``joined``), can only be read
+        # from its start, so each further span would decode all earlier ones again.
         can_seek = probed.timed and not probed.joined
         self._may_split = can_seek and segment.sampling.duration_s >= _MIN_SPLIT_SEGMENT_S
         self._keys: list[int] = []
@@ -150,7 +154,8 @@ class FacelessSpanFinder:
         """Look at frames from ``start`` on, until one has a usable face.
 
         Returns:
-            The last frame without one, or None if the first has one, and the frame with one, or None if there is none.
+            The last frame that was looked at and has no usable face, and the frame that has one. The former is None if
+            ``start`` itself has a usable face, and the latter is None if no look up to the segment's end finds one.
         """
         last_failed = None
         for run in self._plan_runs(start):
@@ -181,7 +186,11 @@ class FacelessSpanFinder:
         yield run
 
     def _find_faceless_key(self, usable: int) -> int | None:
-        """Return a key frame at which a span without a usable face may begin, after the frame ``usable`` that has one."""
+        """Return a key frame at which a span without a usable face may begin, after the frame ``usable`` that has one.
+
+        Returns None if the segment may not be split, or if no such key frame is found early enough to leave a span that
+        is worth skipping.
+        """
         latest_s = self._pts_s[self._last] - _MARGIN_S - _MIN_SKIPPED_S
         keys = [key for key in self._keys if key > usable and self._pts_s[key] <= latest_s] if self._may_split else []
         passed_keys: list[int] = []
@@ -203,9 +212,10 @@ class FacelessSpanFinder:
         return None
 
     def _trim(self, first_failed: int, last_failed: int | None) -> tuple[int, int] | None:
-        """Return the sampled frames to skip between two failed looks.
+        """Return the sampled frames to skip between two *failed* looks, which are those that found no usable face.
 
-        Unless they are the whole segment, return None if they are too few, or if the segment may not be split.
+        A margin is left at each end that borders on analysed footage. A span that covers the whole segment is always
+        returned. For any other, the result is None if it is too short, or if the segment may not be split.
 
         Args:
             last_failed: The last failed look before the next usable face, or None if no usable face follows.

@@ -76,7 +76,8 @@ class OverlayReader:
         model_keys = self._config.weights.hash_refits("laid_text")
         if needs_overlay_probe(self._config):
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
-        # The 3 is the revision of the search.
+        # The 3 is the revision of the search. The literal words in the keys are likewise only markers of the algorithm,
+        # and changing one makes the stored results unreachable.
         search_key = ["thorough", 3, *model_keys, *(panel or ()), "no scene"]
         wants_watermarks = self._config.overlays.watermarks
 

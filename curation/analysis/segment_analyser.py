@@ -4,6 +4,9 @@ The steps run from cheap to expensive. Once a rule has ended a face track, its l
 :func:`first_failure` ignores the rules whose statistics are still missing, so it is called after each step, with what
 is known by then.
 
+A *still* is a single image of a person that is exported for training. Stills are chosen later, from the stored
+analysis, and ``people.short_shots`` makes the analysis store what they need.
+
 A video's ``single_shot`` is True if its manifest promises that it has no cut, and its ``box`` selects one person.
 """
 
@@ -416,7 +419,7 @@ class SegmentAnalyser:
                     for number, person in enumerate(
                         find_people_to_track(census_frames, locate_panel, self.canonical, config, self.clip.box)
                     ):
-                        # The same holds for the result within the person's panel.
+                        # On a split screen, stills also read the result for the person's panel alone.
                         if person.census.panel:
                             self.footage.detect_conversion_errors(census_frames, person.census.panel)
                         face_box = normalise_box(person.face, census_frames.size)
@@ -465,7 +468,8 @@ class SegmentAnalyser:
             **shot_statistics,
         }
 
-        # Replace the median face sizes by more lenient ones.
+        # The face's median size over the whole shot must not end the face track, because the face may have a good size
+        # during some window. So replace the median by the most favourable size.
         statistics |= _compute_best_face_sizes(census, config)
 
         # ``panel`` is set on a split screen. Faults of the image then count only within it.
@@ -502,8 +506,8 @@ class SegmentAnalyser:
     ) -> dict[AnalysedFaceTrack, AnalysedFaceTrack]:
         """Map each hopeless face track to an ended copy of it, which takes the failure of its middle frame.
 
-        A face track that may pass needs the other people's lips to tell who speaks, so the hopeless ones are tracked
-        later, on demand. The result is empty during :meth:`force_tracking`.
+        A hopeless face is not tracked now. It may still be tracked later, on demand, because the measures that judge
+        another person's audio need its lips to tell who speaks. The result is empty during :meth:`force_tracking`.
         """
         ended_face_tracks = {}
         with self.clock.step("motion"):

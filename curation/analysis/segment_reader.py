@@ -2,6 +2,8 @@
 
 ``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
 numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
+``former_inputs`` are the inputs under which an earlier release stored the result. Such a result is used only without
+the footage.
 """
 
 import math
@@ -110,7 +112,11 @@ class SegmentReader:
         return self.reader.transparent
 
     def get_looks(self) -> CensusFrames | None:
-        """Return the detections for which the segment was skipped, or None if they were made with other settings."""
+        """Return the looks that caused the segment to be skipped.
+
+        If the segment does not carry them, they are read from the store. The result is None if the store has none for
+        the present settings.
+        """
         key = get_looks_key(self.segment, self._config)
         if self.segment.skip_census is None:
             return self.store.peek(LOOKS_TABLE, key)
@@ -184,7 +190,8 @@ class SegmentReader:
         def is_usable(census_frames: CensusFrames) -> bool:
             """Return whether a stored census serves.
 
-            One that stopped at a crowd does only if that still counts as a crowd.
+            A census that stopped at a crowd lacks the later frames. It serves only if its number of people still
+            exceeds the present ``max_people``.
             """
             ended_early = len(census_frames.faces) < len(times_s) or (
                 wants_silhouettes and not _has_silhouettes(census_frames)
@@ -226,6 +233,8 @@ class SegmentReader:
         if wants_silhouettes:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
+        # ``inputs[2]`` holds the census settings. An earlier release stored its census under their plain values,
+        # without the retired keys that ``store_section`` adds.
         former_inputs = [*inputs[:2], config.census.model_dump(mode="json", exclude={"fps", "rest"}), *inputs[3:]]
         return self.store.get(CENSUS_TABLE, inputs, scan, is_usable, former_inputs), locate_panel
 
@@ -467,9 +476,10 @@ class SegmentReader:
     ) -> Sightings:
         """Return the stored sightings for ``inputs``, or else those of ``run_tracker``.
 
-        Sightings whose lips were corrected by former rules, or not at all, serve only without the footage, to read a
-        dataset's analysis as it was made. If they also lack :data:`POSE_TAGS`, their poses and rigid points are
-        fitted again.
+        The key also holds tags that say how the poses are fitted (:data:`POSE_TAGS`) and how the lips are corrected.
+        With the footage, sightings that an earlier release stored without these tags are computed again. Without it,
+        they are accepted, so that a dataset's analysis can be read as it was made. Their lips then stay as they are,
+        and if they lack the pose tags too, their poses and rigid points are fitted again from their landmarks.
         """
         uncorrected_inputs = {**inputs, **POSE_TAGS}
         tagged_inputs = {**uncorrected_inputs, **get_lip_tags(self._config.weights)}

@@ -78,7 +78,8 @@ def _create_small_face_tracks(
         failure = first_failure(cause, config) if cause["face_height_px"] < compute_usable_height_px(config) else None
         face_track = create_face_track(footage.segment, group.span, statistics, failure or NOT_ANALYSED, cause)
         face_box = normalise_box(faces[len(faces) // 2].box, frame_size)
-        # A detection in a single look may be false.
+        # A face counts as a real person (``is_person``) only if several looks show it, because a single detection may
+        # be false.
         detections = [(time_s, normalise_box(face.box, frame_size)) for time_s, face in timed_faces]
         face_tracks.append(
             replace(face_track, number=number, face=face_box, is_person=len(faces) > 1, detections=detections)

@@ -1,8 +1,8 @@
 """Check whether footage shows the same person throughout.
 
-One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. It is
-nearly blind, so the default turns it off. The other compares face embeddings: those of ``identity_check.model``, or
-else the few that a build computes to cluster faces by identity.
+One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. It rarely
+tells two people apart, so the default turns it off. The other compares face embeddings: those of
+``identity_check.model``, or else the few that a build computes to cluster faces by identity.
 
 The *rigid* landmarks are those that no expression moves. A frame's *appearance* is a vector that describes how it shows
 the head: the pose, the distance from the camera and the expression.

@@ -4,14 +4,14 @@ A *leap* is a jump of the tracked face between two frames. Whether it ends a sho
 their thresholds: four of the face's movement, and two of the change of the image. A *mark* holds these six values for
 one frame.
 
-The test is monotonic in each measurement. If any leap disappears under other thresholds, one of the weakest leaps does
-too. If any other frame becomes a leap, one of the strongest other frames does too. Only the marks of these extreme
-frames are stored.
+A larger measurement never turns a leap into an ordinary frame. So if other thresholds remove any leap, they also remove
+one of the weakest leaps, and if they turn any other frame into a leap, they also do so for one of the strongest other
+frames. It is therefore enough to store the marks of these extreme frames.
 
 The six values are the head's turn in degrees, the step of the expression relative to its median, that step itself, the
-change of the head's shape in cm, and the sudden and the lasting change of the image relative to nearby frames. Up to
-0.7.0, plain ``curate`` stored the marks in the ledger, so that ``what-if`` can try other thresholds without decoding
-the video.
+change of the head's shape in cm, and the sudden and the lasting change of the image relative to nearby frames. The
+``what-if`` command reads the marks from the ledger's column ``leap_marks``, to try other thresholds without decoding
+the video. Only ``curate`` up to version 0.7.0 stored them; the column is now left null.
 """
 
 import numpy as np

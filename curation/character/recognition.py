@@ -22,7 +22,10 @@ PEOPLE_KEY = "people.model"
 _DLIB_STRANGER_DISTANCE = 0.6
 """The distance between two of dlib's embeddings above which they show different people. The model was trained for it."""
 _UNIT_STRANGER_DISTANCE = 1.128
-"""The same for the other models, whose embeddings have length 1. It is OpenCV's threshold for SFace, a cosine of 0.363."""
+"""The distance above which two embeddings of SFace or ArcFace, which have length 1, show different people.
+
+It is OpenCV's threshold for SFace, a cosine of 0.363.
+"""
 
 SIDE = 112
 """The width and height in px of the aligned face that SFace and ArcFace take."""

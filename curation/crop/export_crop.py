@@ -175,7 +175,11 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
 
 
 def find_face_region(subject: CropSubject, crop: CropWindow) -> CropWindow:
-    """Return ``crop`` narrowed to the part of the source that a crop which follows the face shows at any time."""
+    """Return a copy of ``crop`` whose rectangle is the *face region*.
+
+    A clip for a lip-sync model follows the face, and may show this part of the source at some time. It is the face's
+    usual box with a margin, clipped to the content, and does not depend on the rectangle of ``crop``.
+    """
     sides = np.add(astuple(subject.place.face), np.multiply(_FACE_REGION_MARGINS, subject.face_px))
     box = _clip_to_region(Box(*sides.tolist()), subject.content)
     x = round(box.x0)

@@ -77,8 +77,9 @@ def crop_without_neighbours(
 
     The following goals are tried in order. The crop stays on its own side of the midline between two people, which
     keeps shoulders out. It leaves out each body. It leaves out the small heads. A goal is dropped if it would add bars,
-    lose part of the subject's head, or need too much enlargement. A body without a large head is worth bars, however,
-    if more than a face's area of it shows.
+    lose part of the subject's head, or need too much enlargement. There is one exception. Bars up to
+    ``limits.max_pad_share`` are accepted to leave out a body that holds none of the large heads, such as that of
+    somebody seen from behind, if the crop would show at least a face's area of it.
 
     Args:
         choose_crop: Returns a crop for a subject, avoiding the boxes in its ``avoid`` where it can.

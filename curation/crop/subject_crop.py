@@ -40,7 +40,8 @@ class SubjectCrop:
         else:
             shown = self.surroundings.statistics(find_face_region(subject, crop), subject)
             shown["upscale"] = measure_face_upscale(subject, crop.size, self.face_share)
-            # The clip does not get tighter with the crop, which may have shrunk to leave something out.
+            # The crop may have shrunk to leave something out, but a clip that follows the face does not get tighter
+            # with it. So compare the face with the height of the whole content instead of the crop's.
             shown["face_frame_share"] = subject.face_px / subject.content[3]
         return (
             measure_face_in_crop(crop, subject)

@@ -29,6 +29,8 @@ def fit_poses_in_crop(
 ) -> np.ndarray:
     """Return the poses for a camera that is aimed at the centre of a crop.
 
+    Only their translations depend on ``centre`` and ``filmed_size``, because rotations are measured as seen.
+
     Args:
         centre: The crop's centre in px of the frame.
         filmed_size: The size of the camera's image: the frame without its bars, or one panel of a split screen.

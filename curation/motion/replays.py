@@ -24,7 +24,10 @@ from faceloom.landmarks.runs import find_runs
 _TURN_TESTS = (2.0, 0.58), (1.0, 0.68), (0.5, 0.8)
 """The tests for a turn. Each has the seconds that are compared on either side, and the minimum mean similarity."""
 _FURTHER_TURN_FACTOR = 0.85
-"""Once one turn is certain, this fraction of the similarity suffices for others. A calm moment shows little but noise."""
+"""Once one turn is certain, this fraction of the minimum similarity suffices for other turns.
+
+They might otherwise be missed, because at a calm moment the signals hold little but noise.
+"""
 _LOOP_S = 2.0
 """The duration in seconds over which the similarity is averaged to detect a loop."""
 _MIN_LOOP_SIMILARITY = 0.76

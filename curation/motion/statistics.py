@@ -219,7 +219,8 @@ def motion_score(statistics: Mapping[str, float]) -> float:
     """Return a score from 0 to 3 for how much the head, the mouth and the expression move.
 
     Each adds up to 1, which it reaches at a head range of 25°, a range of the mouth's aspect ratio of 0.6, and an
-    expression activity of 0.1. The score ranks the windows of one tracked face.
+    expression activity of 0.1. If the number of a video's samples is limited, the windows with the highest scores are
+    chosen.
     """
     return (
         min(1.0, statistics["head_range_deg"] / 25)

@@ -3,6 +3,9 @@
 They have no static edges, and they never rest for long enough to count as images that pop up. But they change in a way
 that people do not: a cell of the grid in :class:`FrameChanges` *flips* in a strict rhythm, and is almost still in all
 other frames. A gesturing hand also flips cells, but at irregular intervals.
+
+A flip is a large *surprise*, which is the part of a cell's change from the previous frame that smooth motion does not
+explain.
 """
 
 import numpy as np
@@ -25,13 +28,16 @@ frame at 24 fps or more.
 _MIN_FLIPS = 6
 _MIN_DURATION_S = 1.0
 _MIN_FRAMES = 24
-"""A cell flashes if it flips this often in a row, and for this long. At a low frame rate, a hand can do so for a second."""
+"""A cell flashes if it flips ``_MIN_FLIPS`` times in a row, over at least ``_MIN_DURATION_S`` and ``_MIN_FRAMES``.
+
+The limit in frames is needed because at a low frame rate, a hand can keep a rhythm for a second.
+"""
 _MIN_CELLS = 3
 """The number of adjacent cells that must flash at once."""
 _AROUND_CELLS = 3
 _MAX_OFF_BEAT_RATIO = 0.5
-"""How often any cell within this distance may flip at other moments, relative to the graphic's own flips. A waving hand
-crosses the same cells on its way each time.
+"""How often any cell within ``_AROUND_CELLS`` of a graphic may flip between the graphic's own flips, as a fraction of
+their number. This excludes a waving hand, which flips the same cells on its way each time.
 """
 _MAX_FLIPPED_FRACTION = 0.3
 """If more of the cells flip, the whole image has changed, as under a strobe light."""

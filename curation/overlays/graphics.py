@@ -96,8 +96,8 @@ def find_graphics(frames: OverlaySearchFrames, *, separates_scene: bool) -> Iter
     """Yield the graphics that are found in a batch of frames. One graphic may be detected many times.
 
     Args:
-        separates_scene: Keep things that only rest beside a graphic out of its box. This needs some seconds of
-            frames.
+        separates_scene: Keep things of the scene that only rest beside a graphic, such as a suit above a ticker, out of
+            its box. They are told apart by staying for a shorter time, so the batch must cover some seconds.
     """
     gradients = np.stack([compute_gradient(grey) for grey in frames.small_frames])
     # The border is often a dark line.

@@ -1,7 +1,8 @@
 """Search for overlays (text, graphics and strips) on two frames per second of a shot.
 
 The frames are processed in batches. Each detection has a probability, which makes it sure or doubtful. A *probe* is an
-optional DINOv2 classifier that gives a second opinion (``patches.py``).
+optional DINOv2 classifier that gives a second opinion (``patches.py``). A *strip* is a border or band of one flat
+colour.
 """
 
 import json
@@ -90,8 +91,9 @@ class OverlaySearch:
             times_s: The time of each of these frames.
             faces: The faces in each frame, in source px.
             probe: If given, it may refute a graphic that seems sure. It also replaces the search for new colours.
-            separates_scene: Keep things that only rest beside a graphic out of its box. This needs some seconds of
-                frames.
+            separates_scene: Keep things of the scene that only rest beside a graphic, such as a suit above a ticker,
+                out of its box. They are told apart by staying for a shorter time, so the frames must cover some
+                seconds.
 
         Returns:
             The overlays in source px. Among the doubtful ones, the more likely kinds come first.

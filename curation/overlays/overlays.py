@@ -22,13 +22,13 @@ _SETTLING_S = 0.25
 _MIN_POP_EXCESS = 0.7
 """The logarithm of the ratio by which a cell's surprise must exceed that of the frames around it to be a pop."""
 _POP_LEVELS = 6.0
-"""The minimum surprise or change of a cell in which something appears, in grey levels."""
+"""The minimum surprise of a cell in which something appears, in grey levels."""
 _CUT_FRACTION = 0.3
 """If this fraction of the cells of the frame or of a face pops, the whole image has changed, as at a jump cut."""
 _MIN_PICTURE_CELLS = 6
-"""The minimum number of cells of an overlay that is not known to be text."""
+"""The minimum number of cells of a picture that pops up."""
 _MIN_PICTURE_LEVELS = 16.0
-"""The minimum surprise or change in the cells of an overlay that is not known to be text, in grey levels."""
+"""The minimum surprise in the cells of a picture that pops up, in grey levels."""
 _RESTING_S = 0.4
 """How long the cells of a picture must be still just before or after it pops."""
 _REST_LEVELS = 1.0

@@ -37,7 +37,10 @@ _BRIGHTNESS_WEIGHT = 0.25
 _MAX_MISMATCH = 0.6
 """The largest difference between the profiles of twins, as a fraction of their contrast. Boards differ in tone."""
 _MAX_MIDWAY_MISMATCH = 0.3
-"""The same limit about midway between two faces. It is lower because two panels may show similar walls."""
+"""Replaces :data:`_MAX_MISMATCH` about midway between two faces, if no seam stands out there.
+
+It is lower because two panels may show similar walls, so that their seam resembles the walls' lines.
+"""
 _MIDWAY_FRACTION = 0.1
 """How far from the middle between two faces that limit applies, as a fraction of their distance."""
 _MIN_COVERED_FRACTION = 0.6
@@ -143,7 +146,9 @@ class _ParallelLines:
         self._is_edge = is_edge
         self._face_size = np.ptp(face_bounds[axis])
         self._is_behind_person = _is_behind_person(positions, is_visible, axis, face_bounds)
-        # This matters for horizontal lines. Just below the chin, a thin neck may hide too little of one.
+        # Mark the lines that run in front of the person's body, as the edge of a ticker does. Only horizontal lines use
+        # this. A line within half a face height of the chin is never marked, because a thin neck may hide too little of
+        # a wall's line.
         self._is_before_person = (positions > face_bounds[axis, 1] + self._face_size / 2) & ~self._is_behind_person
 
         # Measure distances away from the face. Entry (i, j) says how far line j lies beyond line i.
@@ -181,6 +186,8 @@ class _ParallelLines:
         if len(pattern_positions) < 2:
             return self._positions[:0]
         max_end_distance = _MAX_END_SPACINGS * np.quantile(np.diff(pattern_positions), 0.75)
+        # ``is_seam`` marks the lines that are visible enough to be seams once the repeated lines are erased, and
+        # ``is_long`` those that are so before anything is erased.
         is_seam = self._find_seams(without=is_repeated)
         is_long = self._find_seams(without=np.zeros_like(is_repeated))
 
@@ -234,10 +241,10 @@ class _ParallelLines:
         return np.asarray(is_candidate & has_many_seams)
 
     def _find_central_break(self, pattern_positions: list[int], seam_positions: np.ndarray) -> np.ndarray:
-        """Return which lines between two faces must stay because a seam may hide in the very middle of the image.
+        """Return which lines between two faces must not be erased, because a seam may hide in the image's very middle.
 
         Two cameras may film the same wall. Their seam then looks like one of its lines, or only breaks their rhythm.
-        No line must stay if there is a visible seam in the middle.
+        If there is a visible seam in the middle, no line needs this protection, and the result is all False.
         """
         middle = len(self._is_edge) / 2
         if (np.abs(seam_positions - middle) <= self._max_gutter_px).any():

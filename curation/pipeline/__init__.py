@@ -15,5 +15,7 @@ The modules of this package share these terms:
 - The *store* caches a video's analysis between builds. Selection can be repeated from it alone, without the footage.
 - A *rule* is a filter on statistics, and a *measure* is a plug-in that computes statistics of a window.
 - A *draft* is a sample that has been cut and encoded, but has no optical flow or face tokens yet.
+- A reviewer's *cut* is a decision, made by hand, that some time span of one face is to be a sample even if it fails a
+  rule. ``cut.places[0].span_s`` is that span. To *cut* a window, however, is to crop and encode it.
 - A *revision* is a video that was processed again, and has a new id.
 """

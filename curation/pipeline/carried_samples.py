@@ -1,9 +1,13 @@
-"""Carry the samples that former algorithms have made over a reviewer's cut.
+"""Keep the samples of an older dataset when a reviewer's cut causes their manifest entry to be processed again.
 
-In this module, a *segment* is one manifest entry. A cut is applied by processing its segment again. Today's algorithms
-find their own samples again, but not those of an older dataset. These are copied instead, with their ledger rows, and
-only the cuts are made anew. The segment's face tracks and stretches come from the new analysis, so each copy is
+In this module, a *segment* is one manifest entry. A cut is applied by processing its segment again. The present
+algorithms choose the same samples again if they made them in the first place. But if the dataset was begun with *former
+algorithms*, its samples might change or vanish. They are therefore *carried*: they are copied, with their ledger rows,
+and only the cuts are made anew. The segment's face tracks and stretches come from the new analysis, so each copy is
 assigned to the face track that shows its face.
+
+A stretch names its face track by the number ``lane`` and the box ``face``, and a kept stretch has the id of its sample
+in ``sample``. The ``track`` of a sample is the id of the first sample from the same face track.
 """
 
 import math
@@ -80,6 +84,9 @@ def find_carried_samples(
         root: A dataset that was begun with former algorithms.
         block_by_segment: The block of each segment that is processed again, by its present id.
     """
+    # The blocks come latest first, so a segment's present revision is met before those that cuts have replaced. It sets
+    # the checksum of the source, and an earlier revision is ignored if it has another one. A sample that several
+    # revisions hold is taken from the latest.
     checksums: dict[str, str | None] = {}
     samples_by_segment = defaultdict[str, list[CarriedSample]](list)
 
@@ -95,6 +102,7 @@ def find_carried_samples(
             if not any(_is_same_sample(sample, later) for later in samples_by_segment[segment_id]):
                 samples_by_segment[segment_id].append(sample)
 
+    # ``made_by`` is the version of Faceloom that made a sample. It is stored as null for the former algorithms.
     return {
         segment_id: samples
         for segment_id, samples in samples_by_segment.items()
@@ -145,7 +153,7 @@ def _read_samples(
 
 
 def _is_same_sample(sample: CarriedSample, other: CarriedSample) -> bool:
-    """Return whether two samples overlap, and come from the same cut or both from none."""
+    """Return whether two samples show the same face at overlapping times, and come from the same cut or both from none."""
     overlap_s = min(sample.stretch.t1_s, other.stretch.t1_s) - max(sample.stretch.t0_s, other.stretch.t0_s)
     return (
         _get_cut_id(sample) == _get_cut_id(other)
@@ -179,6 +187,8 @@ def carry_samples(
     new_ids: dict[str | None, str] = {}
     track_ids: dict[object, str] = {}
     named_samples: list[Sample] = []
+    # Give the samples their ids anew, because which one comes first may have changed. The first takes the segment's own
+    # id. A copy whose face is in none of the new face tracks stays grouped by its former ``track``.
     for number, sample in enumerate(sorted(samples, key=lambda sample: _get_span_s(sample)[0])):
         if isinstance(sample, CarriedSample):
             stretch = sample.stretch
@@ -217,6 +227,7 @@ def _apply_cuts(
     """Return the samples of the cuts, and the stored automatic samples, without those that a later cut displaces."""
     samples: list[Sample] = [sample for sample in carried if _get_cut_id(sample) is None]
     candidates: list[Sample] = [*chosen, *carried]
+    # If a cut has both a new window and a stored sample, the stored sample is used, because it comes later in the list.
     sample_by_cut = {_get_cut_id(sample): sample for sample in candidates}
     cut_by_id: dict[str | None, ReviewDecision] = {cut.id: cut for cut in cuts}
     for cut in cuts:
@@ -257,7 +268,9 @@ def _name_further_sample(segment: Clip, clip: Clip, stretch: Stretch) -> Clip:
     """Return the entry of a sample that is not the first of its segment, and so needs a span and a box of its own.
 
     Args:
-        clip: The entry that the sample has had so far. That of a first sample is the whole segment.
+        clip: The entry that the sample has had so far. Its span and box are kept, unless it is the entry of the whole
+            segment, as it is for a sample that used to be the first. The span is then that of ``stretch``, and so is
+            the box if the segment has none.
     """
     if replace(clip, revision=segment.revision).clip_id != segment.clip_id:
         return replace(segment, t0_s=clip.t0_s, t1_s=clip.t1_s, box=clip.box)
@@ -279,6 +292,8 @@ def _merge_stretches(
     new_stretches: Sequence[Stretch], new_ids: Mapping[str | None, str], copied: Collection[Stretch]
 ) -> list[Stretch]:
     """Return a segment's new stretches with those of the copied samples put in.
+
+    The stretch of a newly chosen window that does not become a sample is marked as unused.
 
     Args:
         new_ids: The final id of each window that becomes a sample, by its id in ``new_stretches``.

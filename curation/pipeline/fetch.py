@@ -189,9 +189,10 @@ class LocalSource:
 
 
 def remote_source(clip: Clip) -> str | None:
-    """Return the video's path if it is a URL or must be assembled from several files, for ``PoolSpec.source``.
+    """Return the video's path if it is a URL or must be assembled from several files.
 
-    Return None for a local file or archive.
+    Return None for a local file or archive. A worker pool prefers to send entries with the same result to the same
+    node, so that they share one copy.
     """
     return clip.path if ("://" in clip.path and is_url(clip.path)) or is_composite(clip.path) else None
 

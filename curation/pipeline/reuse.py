@@ -159,7 +159,8 @@ class ReusableAnalysis:
 
         Args:
             source: The checksum that the video's file has now.
-            probed: The file's properties. An analysis that ignored its crop counts as that of a changed source.
+            probed: The file's properties. A file may store a crop in its container, which earlier versions ignored. If
+                the stored analysis has such an uncropped frame size, the source counts as changed.
 
         Returns:
             The analysis tables under the video's current id, and a report. The tables are empty if nothing can be

@@ -83,8 +83,8 @@ class CoverFinder:
         features = self.extract_landmark_features(image, points)
         hidden_probabilities = {part: scipy.special.expit(features[part] @ self._fit[part]) for part in PARTS}
 
-        # A part scores the mean over its landmarks or, if that is higher, its score for a small cover. The file's entry
-        # ``spots`` weights the latter, and a file without it disables them.
+        # A part's result is the mean over its landmarks or, if that is higher, its score for a small cover (a *spot*).
+        # The entry ``spots`` of the JSON file scales the spot scores. If the file lacks it, they are 0.
         spot_scores = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden_probabilities), 1)
         return {
             part: float(max(hidden_probabilities[part].mean(), spot_score))

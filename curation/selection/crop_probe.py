@@ -4,8 +4,9 @@ The *patch probe* is a linear classifier on DINOv2 patch features, which finds o
 Its detections are added to the face's known overlays, so later windows avoid them too. They are cached in the store.
 
 A detection is *sure* (confident), in which case it can reject a window, or *doubtful*, in which case it can only move
-the crop. Both kinds are collected in ``clip.probed_overlays``, which :class:`WindowTrial` reads when it chooses a
-crop. If several export sizes are possible, ``clip.crop_size_by_shot`` holds the one that a shot's windows share.
+the crop. Both kinds are collected in ``tracked_face.probed_overlays``, which :class:`WindowTrial` reads when it chooses
+a crop. If several export sizes are possible, ``tracked_face.crop_size_by_shot`` holds the one that a shot's windows
+share.
 """
 
 from collections.abc import Iterable

@@ -1,7 +1,7 @@
 """Snap a reviewer's manual cut to the lengths and sizes that a build allows, without opening the footage.
 
-The available time is read from the stretches in the ledger row of the cut's segment. A stretch names its face track in
-the column ``lane``, which is null if no face is known there.
+The available time is read from the stretches in the ledger row of the cut's *segment*, which here means its manifest
+entry. A stretch names its face track in the column ``lane``, which is null if no face is known there.
 """
 
 import math

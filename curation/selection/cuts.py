@@ -244,9 +244,12 @@ def is_displaced(
 ) -> bool:
     """Return whether a sample of the same face must make way for a cut.
 
-    It must if it overlaps the cut's time span by more than :data:`OVERLAP_TOLERANCE_S`, or if it is the sample that the
-    cut moves. That one has the cut's origin (the span before any cut) or, if none is stored, lies mostly at
-    ``cut.others``.
+    It must if it overlaps the cut's time span by more than :data:`OVERLAP_TOLERANCE_S`. It must also if the cut *moves*
+    it, as when a reviewer shifts a sample from 10–14 s to 20–24 s.
+
+    A moved sample is recognised by its *origin*, the span that it had before any cut moved it: the ``origin_s`` of the
+    cut's place must cover most of that origin. If the place has no ``origin_s``, one of the places in ``cut.others``,
+    which say what the cut replaces, must cover most of the sample's present span.
 
     Args:
         made_by: The earlier cut that has made the sample, if any.

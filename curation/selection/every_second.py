@@ -91,8 +91,9 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
     """Combine the tiled face tracks of a video into its selection: the windows that become samples, and the stretches.
 
     The first sample keeps the video's own id. If there is no sample, the video is rejected by the rule that
-    :func:`_find_main_rejection` picks. If a video without a box shows several people, its samples get its ``person_id``
-    as ``may_show`` instead, unless that is already set.
+    :func:`_find_main_rejection` picks. If a video without a box shows several people, its ``person_id`` may not apply
+    to each sample. The samples then get no ``person_id``, and have that id in ``may_show`` instead. This is skipped if
+    the video already has a ``may_show``.
 
     Args:
         face_tracks: All face tracks of the video, in chronological order.

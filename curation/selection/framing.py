@@ -180,9 +180,9 @@ def _find_surroundings(tracked_face: TrackedFace, span_s: tuple[float, float], c
     # The crop search can handle overlapping boxes, whereas the other methods get them merged.
     get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during
 
-    # ``clip.overlays`` comes from the analysis, and is None if overlays were not searched for. ``probed_overlays``
-    # holds those that were found later, in the crops of the windows tried so far. Doubtful ones, the *signs*, may be
-    # things in the room, so they can move a crop but do not reject it.
+    # ``tracked_face.overlays`` comes from the analysis, and is None if overlays were not searched for.
+    # ``probed_overlays`` holds those that were found later, in the crops of the windows tried so far. Doubtful ones,
+    # the *signs*, may be things in the room, so they can move a crop but do not reject it.
     overlays = (
         None
         if tracked_face.overlays is None

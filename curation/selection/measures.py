@@ -72,7 +72,7 @@ def _decode_result(row: Row) -> StoredMeasureResult:
 
 
 def _encode_transcript(transcript: WhisperResult) -> Row:
-    """Convert Whisper's result into a row of :data:`WORDS`."""
+    """Convert Whisper's result into a row of :data:`WORDS`. A word is its text, its start time and its end time."""
     texts = [word.text for word in transcript.words]
     times_s = np.array([word[1:] for word in transcript.words], np.float64)
     return {**vars(transcript), "words": texts, "times_s": times_s}
@@ -208,16 +208,18 @@ class StoredMeasure:
                 None if window.text_boxes is previous_boxes else window.text_boxes,
             )
 
-        # A result from before a fix is used only without the footage, to read a dataset's analysis as it was made.
+        # A measure in ``_FIX_TAGS`` has changed its results, which are therefore stored under a longer key. A result
+        # under the old key is used only without the footage, to read a dataset's analysis as it was made.
         inputs = [self.kind.identity, self._get_window_key(window, _hash_shot)]
         unfixed_inputs = None
         if self.kind.is_ours and self.name in _FIX_TAGS:
             unfixed_inputs = inputs
             inputs = [*inputs, _FIX_TAGS[self.name]]
 
-        # The key covers the head poses, so it changes when an earlier build's track is fitted in a newer geometry,
-        # which happens only without the footage. A user's measure may read the poses, but Faceloom's own do not, so
-        # their results stay valid.
+        # The key includes a hash of the head poses. Without the footage, the store may have *adopted* a track from an
+        # earlier release and fitted its poses again, which changes that hash. Faceloom's own measures do not read the
+        # poses, so their results under the former hash are adopted too. A user's measure may read them, so its results
+        # are not.
         if self.kind.is_ours and self.store.list_adopted_results(TRACKS_TABLE):
             former_inputs = [self.kind.identity, self._get_window_key(window, self._hash_shot_before_refit)]
             self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
@@ -376,9 +378,9 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
                 measure.revision,
                 result_settings,
                 _hash_weights(type(measure), measure.model_dump_json(), config.weights),
-                *config.weights.hash_refits(
-                    *list_measure_weights(measure.name)
-                ),  # Speaker turns use these weights even if the user supplies a fitted model.
+                # With ``sound.own_turns``, the search for who speaks when uses Faceloom's lip-sync weights even if the
+                # user supplies a model of their own. The hashes above then miss them, so they are added here.
+                *config.weights.hash_refits(*list_measure_weights(measure.name)),
             ]
             can_reject = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
             yield _MeasureSpec(measure.name, identity, has_limits=True, decides=can_reject, is_ours=True)

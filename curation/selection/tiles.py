@@ -2,6 +2,9 @@
 
 Windows are checked in two stages. The cheap rules use only what the analysis has already computed, such as landmarks.
 The measures run models, so they see only windows that have passed the cheap rules.
+
+A *fault* is whatever makes windows fail at some place, such as a hand over the face. A *take* is an exported clip that
+lasts as long as its footage passes the rules (``export.takes``).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -36,7 +39,10 @@ _LONG_SHOT_WINDOWS = 6
 _MAX_FAULT_SHIFT_S = 1.0
 """The longest delay of a window that directly follows rejected frames."""
 _MAX_FAULT_SHIFT_IN_RUN_S = 0.5
-"""A lower limit for when more windows follow. They all move too, and a measure may then reject the last one."""
+"""Replaces :data:`_MAX_FAULT_SHIFT_S` if more windows follow directly.
+
+It is shorter because those windows are all delayed too, and a measure may then reject the last one.
+"""
 _MIN_SPLIT_GAIN_S = 0.75
 """Two short clips replace a long one only if they add more than this many seconds of footage."""
 _TAKE_MARGIN_S = 0.5
@@ -94,7 +100,7 @@ def tile_face_track(judge: WindowJudge, brief: bool = False) -> Tiling:
     fps = tracked_face.sampling.fps
     min_frames = config.window.min_frames
 
-    # Frames outside every shot keep these initial reasons. `clip.clear` is False near a second person.
+    # Frames outside every shot keep these initial reasons. `tracked_face.clear` is False near a second person.
     face_lost = FrameRejection(*reject_too_short("face_lost", "track_run_s", 0, fps, min_frames))
     second_face = FrameRejection(*reject_too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
     tiling = Tiling([face_lost if is_clear else second_face for is_clear in tracked_face.clear])
@@ -218,7 +224,9 @@ def _fill_span(
         if follows_fault and result.start == start:
             result = _shift_past_fault(judge, shot, result, stop, durations)
 
-        # Failed attempts also marked frames from here on, but what made them fail lies before this window.
+        # Each failed attempt marked ``min_length`` frames as rejected, and some of those may lie in this window or
+        # after it. This window has passed, so the fault lies before it, and those marks are cleared. They stay while
+        # short windows fill the gaps between full-length ones.
         if durations or min_length == full_length:
             tiling.losses[start:stop] = [None] * (stop - start)
         judge.on_taken(result)

@@ -4,7 +4,8 @@ Many windows are tried and rejected, so stopping at the first failed rule saves 
 pixels, only the results of the analysis. Those are in a :class:`TrackedFace`, whose ``track`` and ``per_frame`` hold
 arrays over its T frames.
 
-The rules judge the crop, so the face's position and pose are measured as the crop shows them.
+The rules judge the crop, so the face's size and position are measured in it. The head's pose is the same for any crop,
+because it is relative to the line from the face to the camera.
 """
 
 from collections.abc import Iterator, Mapping
@@ -97,7 +98,7 @@ class WindowTrial:
 
     @property
     def pose(self) -> np.ndarray:
-        """The head pose in each frame as seen in the crop, ``[T, 4, 4]``."""
+        """The head pose in each frame of the window, ``[T, 4, 4]``."""
         return self._head[0]
 
     @property
@@ -193,7 +194,9 @@ class WindowTrial:
         statistics = tracked_face.per_frame.compute_identity_statistics(self.window, self._shot)
         statistics = {name: value for name, value in statistics.items() if not isnan(value)}
 
-        # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity.
+        # If ``identity_check.model`` is off, fall back on the face track's embedding, which is computed from a few
+        # frames to recognise the person in other videos. It gives a similarity only if some of those frames seem to
+        # show somebody else, and this shot covers nearly the whole track.
         if tracked_face.embedding and self._config.identity_check.model == "none":
             start, stop = self._shot
             similarity = tracked_face.embedding.measure_stranger_similarity(

@@ -72,9 +72,10 @@ class EditVerifier:
     weights: WeightsConfig
 
     def confirms_cut(self, before_s: float, after_s: float) -> bool:
-        """Return whether there may be a cut between the analysed frames at two times, whose colours differ.
+        """Return whether there may really be a cut between the consecutive analysed frames at two times.
 
-        This runs before any face is known.
+        The cut detector has reported one there because the colours of the two frames differ. This check uses no face
+        boxes, because it may run before any face is known.
         """
         changes = self.changes.between(before_s, after_s)
         context = self.changes.between(before_s - _CONTEXT_S, after_s + _CONTEXT_S)

@@ -89,8 +89,9 @@ class AnalysisStore:
         self.num_reused = self.num_computed = 0
         self._clip_id = clip_id
         self._earlier = earlier or {}
-        # The keys of later results hash the tracks. Without the footage, those results could not be computed again for
-        # rounded tracks, so an exact analysis stays exact.
+        # The key of a measure's result includes a hash of the tracked landmarks, so rounding them would change that
+        # key. Without the footage, the result could not be computed again, so an analysis that was saved exact is then
+        # read exact too.
         self.is_compact = footage or any(map(_is_packed, self._earlier.values()))
         self._earlier_row_indices = {
             (name, key): row_index

@@ -184,7 +184,10 @@ _FACE_TYPE = pa.struct(
         "beside": pa.list_(_DOUBLES),
     }
 )
-"""The Arrow type of a census face, without its landmarks and blendshapes."""
+"""The Arrow type of a census face, without its landmarks and blendshapes.
+
+``beside`` holds the boxes of the other people's bodies next to the face. It is null if they were not searched for.
+"""
 
 
 def _encode_census(census_frames: CensusFrames) -> Row:
