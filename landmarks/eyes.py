@@ -14,8 +14,8 @@ from faceloom.landmarks.topology import EYES
 SHUT_EYE_THRESHOLD = 0.15
 """An eye with a smaller opening counts as shut."""
 _WIDE_OPENING = 0.3
-"""An opening above this serves as the video's widest only if it lasts. Otherwise, a moment of surprise would be the
-only choice.
+"""The cap on a video's widest opening, with which its frames are compared. If the median opening is larger, that is the
+cap. Without a cap, a moment of surprise would be the only choice.
 """
 _MIN_FRACTION_OF_WIDEST = 0.85
 """The fraction of the video's widest opening that a frame must reach. It is relative so that narrow eyes are compared

@@ -147,7 +147,8 @@ class Face:
         points: The landmarks, float32 ``[478, 3]``, normalised to the source frame.
         blendshapes: MediaPipe's blendshapes, float32 ``[52]``.
         box: The bounding box of the landmarks, in px of the source frame.
-        score: A confidence. :class:`Landmarker` always sets it to 1.
+        score: A confidence. :class:`Landmarker` always sets it to 1, and curation's ``FaceFinder`` replaces it with the
+            score of the detection that it has verified.
         enlarged: Whether the face was found in an enlarged image, where landmarks come out slightly different.
         sighting: The detection behind these landmarks, if the next frame may reuse it.
     """
@@ -163,8 +164,9 @@ class Face:
 class Landmarker:
     """The face detector and landmark models of one process. Each frame is processed on its own, without smoothing.
 
-    The faces that it returns have the mesh's own lips. Whoever keeps their landmarks must correct those along the track,
-    with :meth:`create_lip_corrector`.
+    The faces that it returns have the lips as the mesh model places them, which sometimes parts closed lips by mistake.
+    Correcting that needs the neighbouring frames, so a caller that keeps the landmarks of a track must do it, with
+    :meth:`create_lip_corrector`.
 
     Args:
         task_file: MediaPipe's model bundle.
@@ -184,7 +186,11 @@ class Landmarker:
     def create_lip_corrector(
         self, fps: float, weights: WeightsConfig | None = None, *, upscale: float = 1
     ) -> LipCorrector:
-        """Return a corrector for one new track at this frame rate, with the version ``weights.lips`` or the default."""
+        """Return a lip corrector for one new track at this frame rate.
+
+        ``weights.lips`` selects the version of its model, and without ``weights`` the default version is used.
+        ``upscale`` is the factor by which the frames were enlarged from their source.
+        """
         file = (weights or WeightsConfig()).locate("lips")
         if file not in self._lip_models:
             self._lip_models[file] = load(file.read_bytes())

@@ -3,9 +3,10 @@
 When compression or a low resolution blurs the seam between full lips, the mesh takes the shade around it for an opening.
 A small model therefore looks at the mouth alone, and gives the probability of each gap. It is told nothing about the
 person. Where it contradicts the mesh, the inner edges of the lips move towards each other; a gap is never widened.
-Lips that rest are closed fully, and those of a portrait are narrowed by at most 2 mm. Wide smiles are left alone. So is
-speech, because in a single frame the model shuts parted lips about as often as it finds a closure.
-``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
+A *rest* is a span of about two seconds in which the mouth keeps still and the model finds the lips closed. During a
+rest, the lips are closed fully. A portrait is too short for a rest, so its gap is narrowed by at most 2 mm. Wide smiles
+are left alone. So is speech, because in a single frame the model shuts parted lips about as often as it finds a
+closure. ``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
 
 Gaps are in *units* of the distance between the pupils, which is about 6.3 cm. Pixel coordinates are continuous.
 """
@@ -29,7 +30,10 @@ ROWS_PER_UNIT = 64
 MOUTH_WIDTHS = 1.1
 """The width of that input, as a multiple of the distance between the mouth's corners."""
 GAPS = 0.02 * np.arange(16)
-"""The gaps whose logits the model returns. Its last output is how far the gap's middle lies below that of the input."""
+"""The gaps for which the model returns a logit each.
+
+One more output follows these: how far the middle of the gap lies below the middle of the input.
+"""
 LIPS_KEY = "lips_version"
 """The entry of a sample's ``meta.json`` with the version of the weights that have corrected its lips."""
 
@@ -54,21 +58,30 @@ _MAX_LOGIT = 4
 """The limit on each frame's logit in the mean of a rest, so that a few frames cannot outweigh the others."""
 _THIN_AND_FULL_HEIGHTS = (0.27, 0.39)
 _THIN_AND_FULL_LOGITS = (2.7, 1.0)
-"""The mean logit of being closed that a rest needs, at these two outer heights of the mouth."""
+"""The mean logit of being closed that a rest needs, for thin and for full lips.
+
+It is interpolated by the mouth's outer height, between the two values of ``_THIN_AND_FULL_HEIGHTS``.
+"""
 
 # Each of the following pairs is a range over which a correction fades in or out, so that the lips do not jump.
 _REST_MARGINS = (0, 0.5)
-"""By how much the mean logit exceeds the one that is needed."""
+"""Closing fades in as the mean logit of a rest exceeds the one that is needed by this much."""
 _REST_LOGITS = (-1.25, -0.25)
-"""The lowest logit of a rest."""
+"""Closing fades in as the lowest logit of being closed, among the frames of a rest, rises over this range."""
 _REST_GAPS = (0.015, 0.02, 0.15, 0.17)
-"""The mean of the mesh's gap. Below this range, the mesh sees the seam by itself, so a brief gap is probably real."""
+"""Closing fades in as the mesh's mean gap rises over the first two values, and fades out over the last two.
+
+With a smaller mean gap, the mesh sees the seam by itself, so a brief gap is probably real.
+"""
 _REST_MOTIONS = (0.028, 0.036)
-"""The standard deviation of the mouth's outer height in a small face, where the mesh's jitter alone comes close to it."""
+"""Closing fades out as the standard deviation of the mouth's outer height rises over this range.
+
+The values are for a small face, in which the mesh's jitter alone comes close to them.
+"""
 _LARGE_MOTION_FACTOR = 1.5
 """How much more the motion counts in a large face."""
 _SMALL_UNITS_PX = (45, 60)
-"""The distance between the pupils up to which a face is small. It belongs to a face of about 120 to 160 px."""
+"""The distances between the pupils over which a face changes from small to large: faces of about 120 to 160 px."""
 _SMILE_WIDTHS = (0.88, 0.93)
 _SMILE_LIFTS = (0.05, 0.07)
 """A mouth smiles if it is this wide, and its corners are this far above its middle. Both are needed, because a turned
@@ -76,7 +89,7 @@ head also seems to widen it, and a lowered head to lift the corners.
 """
 _NARROWING_LOGITS = (1, 2)
 _MAX_NARROWING = 0.03
-"""A small portrait with such a logit of being closed is narrowed by this much."""
+"""The most by which the gap in a small portrait is narrowed. It fades in as the logit rises over ``_NARROWING_LOGITS``."""
 
 _UPPER, _LOWER = (np.array(columns) for columns in zip(*topology.LIPS, strict=True))
 """The landmarks of each lip, ``[9, 4]``, from its outer edge to its inner edge."""
@@ -172,7 +185,12 @@ class LipCorrector:
 
 
 def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
-    """Return by how much the mesh's gap is too wide in each frame of a track, ``[T]``."""
+    """Return by how much the mesh's gap is too wide in each frame of a track, ``[T]``.
+
+    Each frame is judged by the window of ``_REST_S`` seconds around it. Conditions such as ``is_rest`` and ``is_smile``
+    are weights from 0 to 1 rather than flags. ``has_context`` is 0 if the window has only one frame with a face, and 1
+    if more than half of its frames have one.
+    """
     has_face = np.isfinite(mouths.gap)
     window = 2 * max(round(_REST_S * fps / 2), 1) + 1
     num_faces = scipy.ndimage.convolve1d(has_face.astype(float), np.ones(window), mode="constant")

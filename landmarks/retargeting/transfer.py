@@ -23,7 +23,7 @@ from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD
 from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, LIPS, MOUTH_CORNERS, Eye
 
 _SHUT_BLINK = 0.5
-"""A blink blendshape above this hides how far the eye can open."""
+"""The reference's eye counts as shut above this blink blendshape. It then does not show how far it can open."""
 _MAX_EYE_SCALE = 2.0
 """The limit of the scale between the reference's eye and the driving eye, in both directions. If the matched eye is
 nearly shut, the ratio of their openings says little.
