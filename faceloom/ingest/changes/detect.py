@@ -41,8 +41,9 @@ def find_changed(
     was_seen = to_numpy_mask(last_seen["source"].is_valid())
     has_checksum = to_numpy_mask(curated["checksum"].is_valid())
     has_stamp = to_numpy_mask(listed["stamp"].is_valid())
-    # The process may have been killed after it stored a stamp, but before it stored the revision that the stamp belongs
-    # to.
+    # A build stores a changed file's new stamp, with the number of the revision that it plans, before it curates the
+    # file again. If it is killed in between, the stamps agree although the ledger still describes the old file. The
+    # source's revision in the dataset then differs from the one in the last listing.
     was_interrupted = to_numpy_mask(pc.not_equal(listed["revision"], last_seen["revision"]))
     is_suspect = has_stamp & (was_interrupted | ~to_numpy_mask(pc.equal(listed["stamp"], last_seen["stamp"])))
 
@@ -62,7 +63,9 @@ def find_changed(
     )
     is_failed_without_checksum[is_unseen_failure] = [is_newer_than_block(path, dataset, block) for path, block in files]
 
-    # Settle the cases that need no reading. Then compare the checksums of the remaining suspects.
+    # Settle the cases that need no reading. A suspect has changed if its size has. It also counts as changed if it has
+    # no checksum to compare, and has failed or was interrupted. A stale source counts in any case. Then compare the
+    # checksums of the remaining suspects.
     is_changed = (is_suspect & (is_resized | is_failed_without_checksum | (was_interrupted & ~has_checksum))) | (
         has_stamp & to_numpy_mask(curated["stale"])
     )
@@ -71,7 +74,10 @@ def find_changed(
     is_unreadable = np.zeros(len(listed), bool)
     new_checksums = checksum_reader.read(listed.filter(must_read))
     old_checksums = curated["checksum"].filter(must_read)
-    # Deleting an audio file is no change. Older datasets have no checksum for audio that they did not use.
+    # Decide where the separate audio files are compared too. The new checksum must include one, because deleting an
+    # audio file is no change. If the old checksum includes none, the audio counts as added only if the source is in the
+    # last listing, because older datasets have no checksum for audio that they did not use. A duplicate's audio is not
+    # compared, because its old checksum may be that of its original.
     compares_audio = _has_audio(new_checksums) & (_has_audio(old_checksums) | was_seen[must_read])
     compares_audio &= to_numpy_mask(curated["duplicate_of"].is_null())[must_read]
     is_changed[must_read] = to_numpy_mask(

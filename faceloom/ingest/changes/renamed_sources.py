@@ -71,7 +71,8 @@ def restore_known_names(
     """
     last_seen = look_up_sources(last_listing, curated["source"])
     curated = with_columns(curated, path=respell_paths(get_latest_paths(curated, last_seen)), stamp=last_seen["stamp"])
-    # A source with a takedown never releases its name. The footage stays out by that name, even from another download.
+    # A source may release its name to other footage only if it has a checksum and did not fail. One with a takedown
+    # never does, because the removed footage is kept out by that name, even if it is downloaded again.
     can_release_name = (
         to_numpy_mask(curated["checksum"].is_valid())
         & ~to_numpy_mask(curated["failed"])
@@ -297,8 +298,9 @@ def find_taken_down_files(
     """Return a mask of the new or changed files from which footage was taken down under another name.
 
     Args:
-        known: For each dataset, its curated sources and its ``sources.parquet``. That of the last dataset must include
-            all takedowns. It provides the checksums that the receipts of released versions lack.
+        known: For each dataset, its curated sources and its ``sources.parquet``. The last dataset's ``sources.parquet``
+            must record the takedowns of all the datasets. Its column ``taken_down`` provides the checksums that the
+            receipts of earlier releases lack.
     """
     taken_down_sources = known[-1][1].filter(pc.field("taken_down").is_valid())
     taken_down = TakedownKeys.of(receipts)
@@ -330,8 +332,8 @@ def find_taken_down_files(
         suspects["stamp"], taken_down_sources["stamp"].filter(pc.equal(taken_down_sources["taken_down"], ""))
     )
 
-    # Receipts store hashed *keys* of what was removed, including paths. If the listing records no takedown, use only
-    # those of the receipts that have nothing better than a path.
+    # Receipts store hashed *keys* of what was removed, including paths. If ``sources.parquet`` records no takedown, a
+    # path counts only if its receipt has no checksum by which to recognise the video.
     path_keys = taken_down.keys if len(taken_down_sources) else _list_path_only_keys(receipts)
     has_same_path = np.array(
         [bool(path_keys and path) and file_key(path) in path_keys for path in suspects["path"].to_pylist()], bool
@@ -350,7 +352,8 @@ def find_taken_down_files(
 def _list_path_only_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
     """Return the keys of the receipts that cannot recognise a video by its contents, but only by its path.
 
-    Takedowns of a licence are excluded, because a video may come back with another licence.
+    A receipt has a key of the kind ``size`` for each video that it can recognise by its contents. Receipts with a key
+    of the kind ``licence`` are excluded too, because such a video may come back with another licence.
     """
     return TakedownKeys.of(
         receipt for receipt in receipts if not any(map(TakedownKeys.of([receipt]).knows, ("size", "licence")))

@@ -160,6 +160,8 @@ def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator
     Args:
         listed_rows: The listed entry of each ledger row. Where it is null, the row is skipped.
     """
+    # The joined labels do not show that the list has moved a name from ``person_id`` to ``may_show``, so test for that
+    # separately.
     has_lost_name = pc.and_(rows["person_id"].is_valid(), listed_rows["person_id"].is_null())
     may_differ = pc.or_(has_lost_name, pc.not_equal(_join_labels(rows), _join_labels(listed_rows)))
     is_candidate = pc.and_(may_differ, listed_rows["clip_id"].is_valid())
@@ -281,7 +283,8 @@ def _compute_new_labels(row: RowDict, clip: RowDict, *, erases: bool) -> RowDict
         new_labels = old_labels | {"licence": licence, "labels": row["labels"] or clip["labels"]}
     elif row["may_show"] and not row["person_id"] and not clip["may_show"]:
         new_labels |= {"person_id": None, "may_show": clip["person_id"]}
-    # Keep the address and the licence of a downloaded video, because the details of a download are deleted with it.
+    # Keep the web address and the licence of a downloaded video. They came from a sidecar such as its ``.info.json``,
+    # which may have been deleted together with the video, so the listing's lack of them is no correction.
     with suppress(ValueError, TypeError, KeyError):
         address = json.loads(row["labels"])[ADDRESS_LABEL]
         cells = json.loads(new_labels["labels"] or "{}")
@@ -298,8 +301,9 @@ def _match_spans(
 ) -> Iterator[tuple[RowDict, RowDict | None]]:
     """Yield each ledger row that overlaps a listed or absent entry, with that entry if only their ids differ, else None.
 
-    Ids can differ for three reasons: absent files are not cut into segments, a takedown changes ids, and released
-    versions treated boxes as labels.
+    The ids of the same footage can differ in three cases. An absent file is listed whole, whereas the ledger has its
+    segments. A takedown has touched the row's video, which ``taken_down.may_show`` tests. Or the row lacks the entry's
+    box, because earlier releases stored boxes as labels.
     """
     if not len(rows):
         return

@@ -64,6 +64,7 @@ _SUBDIVISION_HEADINGS = {
 }
 """The normalised headings that may pick out some of the footage with one name, but mean nothing to a dataset."""
 _FPS_HEADINGS = ("fps", "framerate")
+# The ledger's own names for the start and the end, which a table has if it was made from a query.
 _PART_BY_LEDGER_HEADING = {"t0": "start", "t0s": "start", "t1": "end", "t1s": "end"}
 _NO_CONTEXT = RowContext()
 _NUM_INSPECTED_ROWS = 1000
@@ -97,6 +98,7 @@ class ContextColumns:
         self._fps_heading = next((heading for heading in headings if plain(heading) in _FPS_HEADINGS), None)
         self._preview = ColumnPreview(headings, first_rows)
         self._times = self._settle_units(self._choose_times(headings), headings)
+        # Whether the time columns without a unit hold only whole numbers, which may then be frames and not seconds.
         self._are_whole_numbers = has_only_whole_numbers(self._preview, self._times.values())
         self.time_headings = [column.heading for column in self._times.values()]
         self._other_headings = [
@@ -148,6 +150,8 @@ class ContextColumns:
 
     def _choose_times(self, headings: Sequence[str]) -> dict[str, TimeColumn]:
         """Return the columns that give a whole time span, by their part of it, or nothing if there are none."""
+        # A column's ``bound`` is the part of a span that it holds: "start", "end", "duration", or "span" for a whole
+        # range. ``is_ambiguous`` marks a vague heading, such as `in` or `offset`.
         columns = []
         for heading in headings:
             part = _PART_BY_LEDGER_HEADING.get(plain(heading))
@@ -175,6 +179,7 @@ class ContextColumns:
 
     def _settle_units(self, times: dict[str, TimeColumn], headings: Sequence[str]) -> dict[str, TimeColumn]:
         """Return the time columns with their units. Raise :class:`UserError` if they may be frames as well as seconds."""
+        # The times in VoxCeleb's ``vox-metadata.csv`` count frames, although its headings do not say so.
         if is_vox_metadata(headings) and has_only_whole_numbers(self._preview, times.values()):
             return {part: replace(column, unit=column.unit or "frame") for part, column in times.items()}
 
@@ -235,4 +240,5 @@ class ContextColumns:
         fps = row.read(self._fps_heading, lambda cell: number(cell, comma_is_decimal=comma_is_decimal))
         if fps is None or fps <= 0:
             raise row.bad(self._fps_heading, "must be a frame rate, because the row's times are frame numbers")
+        # An inclusive column holds the span's last frame, so the span ends one frame later.
         return (time + column.inclusive) / fps

@@ -10,8 +10,9 @@ the dataset use the same words:
 
 Otherwise the word is *unconfirmed*: the video stays a candidate, and the user is told.
 
-*Storage folders* (disks, machines and users' homes) change when files are moved. So they are unconfirmed despite such
-evidence, as long as the names do not need them to be unique.
+*Storage folders* (disks, machines and users' homes) change when files are moved. So one that does not fit is only
+unconfirmed, despite such evidence. The exception is a storage folder that may be needed to tell corpora or files apart,
+as when each of two disks has a ``001.mp4``.
 
 A label is the name of a group after :func:`fold_label`.
 """
@@ -89,7 +90,10 @@ class GroupFilter:
         if cell.kind == "dataset" and labels:
             return self._divide(candidates, cell).get(labels[0], Candidates([])), True
 
-        # A cell may hold several folders. Go outwards, because the outer ones of an absolute path may be another machine's.
+        # A cell may hold several folders. Go from the innermost outwards, and keep the candidates that each label fits.
+        # If an outer folder of an absolute path fits none, stop, because the rest may be those of another machine. Any
+        # other label that fits none excludes candidates only by the three kinds of evidence in the module's docstring.
+        # ``None not in by_label`` is the second kind: another label of the column fits each candidate.
         deciding_labels = self._list_deciding_labels_cached(cell)
         for position, label in enumerate(reversed(deciding_labels)):
             by_label = self._divide(candidates, cell)
@@ -105,7 +109,8 @@ class GroupFilter:
             else:
                 candidates = self._drop_siblings(by_label[None], cell.kind, label)
 
-        # If the innermost folder was passed over, as in /lab/node02, the outer ones confirm too little.
+        # A cell whose innermost folder was skipped as a storage folder, like node02 in /lab/node02, stays unconfirmed
+        # even if its outer folders fit.
         return candidates, is_confirmed and labels[-1] in deciding_labels
 
     def _list_deciding_labels(self, cell: GroupCell) -> list[str]:
@@ -147,6 +152,7 @@ class GroupFilter:
         """Return the labels of a video's people, if it has any and they are asked for, or else of its dataset and key."""
         if kind == "person" and video in self._people_by_video:
             return self._people_by_video[video]
+        # With the kind "person", the folders of the video's path are left out.
         return _list_place_labels(self._index.get_place(video), "person")
 
     def _list_video_labels(self, video: int, kind: GroupKind) -> set[str]:

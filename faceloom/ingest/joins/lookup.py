@@ -1,6 +1,10 @@
 """Look up the sample, segment or video that each row of a user's table names.
 
-Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes ``ofclip``.
+Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes
+``ofclip``.
+
+``index.names[video]`` is the tuple ``(source key, "dataset/source key", path)``. ``index.by_key``, ``by_end`` and
+``by_number`` map a key, the end of a path and a numeric file name to videos; see :class:`VideoIndex`.
 """
 
 import re
@@ -194,8 +198,11 @@ class LedgerLookup:
     def find_by_youtube_id(self, name: str) -> list[int]:
         """Return the whole videos that a normalised name stands for because of its YouTube id.
 
-        Any word of eleven characters has the form of an id. Unless it comes from a link or looks random, it must be the
-        whole name, and must not follow a dash in the file's name.
+        A name of the form ``TITLE-ID``, or that of a segment which was cut from a video, stands for none.
+
+        Any word of eleven characters, such as ``Interview01``, has the form of an id. So an id is trusted only if the
+        table has it as a link, or if it mixes letter cases as real ids do. An untrusted id matches only if it is the
+        whole name, and then not the files that are called ``TITLE-ID``.
         """
         if (named := parse_youtube_path(name)) is None or named.is_cut or named.follows_dash:
             return []
@@ -269,7 +276,9 @@ class LedgerLookup:
             elif key_headings := [
                 heading for heading in key_headings if self._is_key(self._normalised[entry.names[heading]])
             ]:
-                # If the entry has both a source and an id, the id is mistyped. It must not stand for the whole source.
+                # No id column holds a well-formed id here. Beside a column such as ``source_key``, a ``clip_id`` or
+                # ``clip`` was meant to pick one sample of that source, and is mistyped. Let that column decide, so that
+                # the row is reported instead of being applied to the whole video.
                 has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
                 exact_headings = [
                     column_heading
@@ -321,8 +330,10 @@ class LedgerLookup:
         """
         is_absolute = bool(ABSOLUTE_PATH_PATTERN.match(name))
         for cell in groups:
-            # A name with all its folders needs no others. And a person may be a guest in the folder of somebody else,
-            # which is the likelier reading if the name is enough to identify a video.
+            # ``trusts_folders`` lets a video's folders exclude it if they contradict the cell. They may not if the name
+            # already locates the video, as an absolute path or a key with folders does. They may contradict a person
+            # only if names alone cannot identify the videos, because they repeat or are numbers. Otherwise a row with
+            # the name ``talk.mp4`` and the person "bob" probably means that Bob appears in ``alice/talk.mp4``.
             is_located = is_absolute or ("/" in name and self._is_key(name))
             trusts_folders = not is_located
             if cell.kind == "person" and trusts_folders:
@@ -331,13 +342,19 @@ class LedgerLookup:
             yield cell, candidates, is_confirmed
         if is_absolute:
             folder = name.rpartition("/")[0]
+            # A verdict is True if the name's folder is where the video comes from, False if it is not, and None if
+            # nothing shows either. The undecided videos remain only if none is confirmed.
             verdicts = {video: self._paths.check(folder, video) for video in candidates.videos}
             confirmed = [video for video, verdict in verdicts.items() if verdict]
             remaining = confirmed or [video for video, verdict in verdicts.items() if verdict is None]
             yield GroupCell("folder", heading, folder), Candidates(remaining), bool(confirmed)
 
     def _prefer_full_paths(self, name: str, candidates: Candidates) -> tuple[list[int], bool]:
-        """Return the candidates whose full path is the name, or else all, and whether it is a full path or a key."""
+        """Return the candidates whose full path is the name, or else all of them, and whether the match is exact.
+
+        The name is also tried relative to the table's folder. The match is exact if a full path was found, or if the
+        name is the first candidate's source key, with or without its dataset.
+        """
         names = self.index.names
         paths = name, f"{self._table_folder}/{name}"
         path_matches = [video for video in candidates.videos if names[video][2] in paths]
@@ -425,7 +442,7 @@ class LedgerLookup:
 
     @cached_property
     def _names_repeat(self) -> bool:
-        """Whether any name in the table fits several videos, or occurs with different groups."""
+        """Whether a name in the table, or just its file name, fits several videos, or a name has different groups."""
         groups_by_name = {tuple(entry.names.values()): entry.context.groups for entry in self._entries}
         return any(len(videos) > 1 for videos in self.index.by_end.values()) or any(
             groups_by_name[tuple(entry.names.values())] != entry.context.groups for entry in self._entries

@@ -197,8 +197,9 @@ class RowMatcher:
     def _late_entries(self) -> dict[int, UnmatchedRow]:
         """The entries whose times begin after their video has ended, by index, each with the reason to report.
 
-        Such times are probably frames, or positions in another file. The entry counts as a near miss, because a list of
-        test videos must not lose a row with only a note.
+        Such times are probably frames, or positions in another file. The entry counts as a near miss, which
+        ``measure --table`` refuses even with ``--skip-unknown``. If the table lists test videos, a skipped row would
+        let its video into training.
         """
         trimmed_entries = set(self._trimmed_entries)
         late_entries = {}
@@ -290,8 +291,10 @@ class RowMatcher:
         return best_index if is_unambiguous else -1
 
     def _pass_on_from_recut_rows(self, entry_by_level: Ints) -> None:
-        """Give the entries that name recut samples and segments by id to the rows that show the same footage now, in
-        place.
+        """Pass on the entries that name replaced rows by their ids, in place.
+
+        A reviewer's cut replaces a segment's rows by rows with new ids, so a user's table may still have the old ones.
+        A current row without an entry gets that of the replaced row which overlaps it best.
         """
         if self._is_recut is None:
             return

@@ -1,7 +1,8 @@
 """Tell a name that a dataset really lacks from a *near miss*, which may mean one of its videos but does not match it.
 
-``measure --table --skip-unknown`` skips only the former, because a test video whose row is skipped is trained on. A name
-is no near miss if the video that it resembles has a row of its own, since the table then tells the two apart.
+``measure --table --skip-unknown`` skips only the former, because the table may mark the videos of a test set, and a
+video whose row is skipped would then be trained on. A name is no near miss if the video that it resembles has a row of
+its own, since the table then tells the two apart.
 
 A video's *namesakes* are the videos with the same file name.
 """
@@ -86,8 +87,9 @@ class NearMissFinder:
                 "paths to match by name alone"
             )
 
-        # The row is about another file if it names another part of this dataset, or if equal file names are to be
-        # expected.
+        # The row is taken to be about another file, and so is no near miss, in two cases. Its cell names a dataset or a
+        # folder of the ledger in which this video is not. Or the cell is a folder or a person, and equal file names are
+        # to be expected, because the name is a number or the table has it in several places.
         other_labels = set(split_labels(cell.text)).difference(*map(split_labels, place))
         file_name = loosen_name(name.rpartition("/")[2])
         is_other_file = not other_labels.isdisjoint(self._group_labels) or (

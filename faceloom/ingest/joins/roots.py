@@ -1,8 +1,9 @@
 """Decide whether an absolute path in a user's table means a video, although the video lies elsewhere now.
 
 The path may be that of another machine, or it may be that of another corpus with a file of the same name. The two are
-told apart by comparing *roots*. A path's root is what remains of its folder without the key's folders. Roots are
-compared as tuples of labels (see :mod:`.labels`).
+told apart by comparing *roots*. A path's root is what remains of its folder without the key's folders: for the key
+``day1/a.mp4``, the root of ``/old/talks/day1/a.mp4`` is ``/old/talks``. Roots are compared as tuples of labels (see
+:mod:`.labels`).
 
 *Storage folders* are those named after a disk, a machine or a user's home.
 """
@@ -79,7 +80,10 @@ class PathChecker:
         )
 
     def _find_corpora(self, folder: str) -> set[str]:
-        """Return the labels of the datasets that a folder names or is the root of. Each may have a disk to itself."""
+        """Return the labels of the datasets whose name is in a folder's path, or whose root is that folder.
+
+        Storage folders count here, because a corpus may have a disk to itself, whose name then identifies the corpus.
+        """
         labels = list_distinctive_labels(folder)
         return {corpus for corpus, roots in self._roots_by_corpus.items() if corpus in labels or labels in roots}
 
@@ -110,6 +114,8 @@ class _RootComparer:
 
     def compare(self, stated_root: str, own_root: str, dataset: str) -> bool | None:
         """Return whether the root in a table's path is a video's root or dataset, or None if nothing shows either."""
+        # ``num_shared`` is the number of innermost folders in which the stated root agrees with the video's root, or
+        # with the name of its dataset. ``video_labels`` has the innermost label of each of these two.
         stated = self._list_labels(stated_root)
         video_spellings = self._list_labels(own_root), self._list_labels(dataset)
         num_shared = max(_count_shared_ending(stated, spelling) for spelling in video_spellings)
@@ -121,14 +127,15 @@ class _RootComparer:
         if not self._datasets.isdisjoint(stated):
             return False
 
-        # If other rows have the video's root beside this one, as with /old/jan and /old/feb, these are two corpora. Paths
-        # without a common parent may just be two disks whose files were brought together.
+        # Suppose that the video lies in a folder ``feb``, and this path in /old/jan. If other rows of the table have
+        # /old/feb, then jan and feb are two corpora, and the path does not mean the video. Roots without a common
+        # parent are no such evidence, because they may be two disks whose files were brought together.
         min_parent_length = 1 if len(stated) > 1 else 0
         parents = (stated[:length] for length in range(min_parent_length, len(stated)))
         if any((*parent, label) in self._stated_folders for parent in parents for label in video_labels):
             return False
 
-        # A path of only common folders makes no claim.
+        # A root of only common folders, such as /data/videos, has no labels, and fits any video.
         return None if stated else True
 
     @cached_property

@@ -96,7 +96,9 @@ class VideoIndex:
             return []
         files = self._files_by_id.get(named.youtube_id, [])
 
-        # The files that were cut from one video are different footage. And two names may end with the same word.
+        # If the name is that of a cut segment, the other segments of its video are different footage. If it has the
+        # form ``TITLE-ID``, another such name may merely end with the same word of eleven characters. So in both cases,
+        # return only the files that have neither form.
         if named.is_cut or named.follows_dash:
             return [(video, file) for video, file in files if not file.is_cut and not file.follows_dash]
         return files

@@ -200,6 +200,7 @@ class BoxColumnFinder:
         elif of_manifest and "box" in free_headings:
             self.columns = BoxColumns(("box",), "xyxy")
         elif is_vox_metadata(preview.top) and "bbox" in free_headings:
+            # In VoxCeleb's ``vox-metadata.csv``, the box is in pixels of a frame with the row's width and height.
             self.columns = BoxColumns(("bbox",), "xyxy", ("width", "height"))
         elif candidates := [
             candidate

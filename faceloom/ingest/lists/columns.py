@@ -58,9 +58,10 @@ _TIME_ALIASES: Columns = {
     "start_frame": ("first_frame", "frame_start"),
     "end_frame": ("frame_end",),
 }
-"""The column names that mean times without any sign from their values, unless the cells hold whole ranges.
+"""Maps time meanings, such as ``start_ms``, to their other known names.
 
-Of several items for the same part, the first is used.
+A top-level column with such a name is a time column whatever its values are, unless its cells hold whole ranges. If a
+list has columns for several meanings of one part, such as ``start`` and ``start_ms``, the earlier item wins.
 """
 _SPAN_PARTS = ("start", "end", "duration", "span")
 _TIME_UNITS = ("s", "", "ms", "us", "ns", "min", "frame")
@@ -380,6 +381,7 @@ class ColumnLayout:
                     f"{format_column_option(column.heading, self.given[column.heading])} is one time column too many; "
                     "use a span, or a start with an end or a duration"
                 )
+        # The times in VoxCeleb's ``vox-metadata.csv`` count frames, although its headings do not say so.
         if is_vox_metadata(self.sample.top) and has_only_whole_numbers(self.sample, self.times.values()):
             self.times = {part: replace(column, unit=column.unit or "frame") for part, column in self.times.items()}
         self._refuse_unclear_units()

@@ -64,7 +64,8 @@ class _FolderAliases(NamedTuple):
         """Return whether the folder that a row names may mean this one, allowing for other leading folders."""
         if self.keyed.endswith(written_folder) or self.unpacked.endswith(written_folder):
             return True
-        # A row may also name folders into which the archive was meant to be unpacked.
+        # A row may also name folders into which the archive was meant to be unpacked. For ``talks.zip!/day1``, that can
+        # be ``/raw/talks/day1``, or a generic folder in place of the archive's name, as in ``/videos/day1``.
         folder_in_archive = re.sub("^/[^/]*", "", self.from_archive)
         return bool(self.from_archive) and (
             written_folder.endswith(self.from_archive)
