@@ -10,7 +10,8 @@ A build's folder holds a manifest, a dataset and, with ``--for``, an export of c
 in *blocks*, whose results are written together. The *ledger* has a row with the outcome of each entry, and one for each
 further sample. A *rule* is a filter, and a *stretch* is a time span of a face track with one outcome and reason. A
 *window* is a range of frames that can become a sample, and a *measure* is a plug-in that scores windows. A *still* is a
-single image of a person for training.
+single image of a person for training. A *take* is a clip of variable length that covers a continuous span which passes
+the filters (``--frames take``).
 
 The dataset also stores its *analysis* (shots, faces and landmarks), which a *rebuild* in another folder reads with
 ``--reuse``. A *decision* is something that a reviewer did. A *takedown* removes footage for good, and its *receipt*

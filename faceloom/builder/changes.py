@@ -46,7 +46,10 @@ _LENGTH_SETTINGS = ("export.frames", "export.takes", "export.fps", "window.min_f
 _TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
 """Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
 _SEARCH_SWITCHES = ("video.vet", "overlays.watermarks", "overlays.probe")
-"""The settings that need a new analysis if they are turned on."""
+"""The settings that search the footage for unsuitable formats, watermarks and graphics.
+
+If a build had one of them off, a rebuild that turns it on needs a new analysis.
+"""
 _MEASURE_PLACEHOLDER = "FILE.py:CLASS"
 """Stands in a command for a user's own measure, whose file is not known."""
 
@@ -111,15 +114,17 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     # These three settings play no part in telling the variants apart, so each variant gets the build's own values.
     ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
     is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
+    # An earlier release chose the large RAFT model on CPUs, which was not the user's choice either.
     is_hardware_flow |= has_former_cpu_flow(config.flow, cpu_flow.model_copy(update=ignored_fields))
     has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
         update=ignored_fields
     )
     has_custom_flow = not is_hardware_flow and config.flow.model != "none"
-    # As overrides, former window lengths would undo --frames.
+    # A build of an earlier release has no `export.frames`, and its window lengths may differ from those that --frames
+    # gives now. They must not become overrides, which would take precedence over --frames in the rebuild.
     skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * has_former_window_lengths(config)
-    # Released versions did not measure the audio for every trainer. A rebuild must not inherit that, or its clips
-    # could be out of sync.
+    # Earlier releases did not measure the audio for every trainer. A rebuild must not inherit that, or its clips could
+    # be out of sync.
     if recipe.target and not config.sound.measure:
         skipped_prefixes += ("sound.",)
 
@@ -209,8 +214,8 @@ def override_recipe(
 def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
     """Return a copy of ``recipe`` with the file or packaged config ``config`` in place of its overrides.
 
-    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the searches
-    that the build did not run, and the versions of weights.
+    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the
+    ``KEY=false`` of :data:`_SEARCH_SWITCHES`, and the ``weights.NAME=...`` that pin the versions of weights.
     """
     new_config = load(CurationConfig, config)
     requested_values = leaves(new_config.model_dump(exclude_unset=True))
@@ -349,7 +354,8 @@ def suggest_rebuild_command(request: "BuildRequest", config: CurationConfig) -> 
             implied_prefixes = tuple(
                 f"{key}=" for key in config_values if requested_values.get(key) == config_values[key]
             )
-            # A config with its own flow scale would otherwise get the large RAFT model.
+            # On CPUs, a new build whose config sets a flow scale below 1 gets the large RAFT model by default. So name
+            # the existing build's model in that case.
             flow_overrides = [
                 f"{key}={_format_override_value(config_values[key])}"
                 for key in ("flow.model", "flow.coarse")

@@ -62,7 +62,7 @@ def format_summary_line(label: str, text: str) -> str:
 def describe_yield(result: BuildResult, config: CurationConfig) -> Iterator[str]:
     """Yield the summary lines that say how much footage went in, how much came out, and why the rest was not used.
 
-    An empty line ends each group of lines.
+    An empty line follows each group of lines on videos. The lines on photos come last.
     """
     if result.videos or not result.photos:
         yield from _iter_total_lines(result, config)

@@ -67,8 +67,8 @@ class BuildRecipe:
         """Return the complete settings of a build.
 
         Args:
-            hardware: The cluster to fit the settings to. Without it, the flow is exact, and devices and pools are not
-                fitted. None of these affects what is selected.
+            hardware: The cluster to fit the settings to. Without it, no flow settings, devices or worker pools are
+                chosen for the hardware. None of these affects which samples are selected.
             stored_settings: The tree of settings that an existing build was begun with, or None for a new build.
         """
         defaults = self._make_defaults() if stored_settings is None else stored_settings
@@ -105,7 +105,9 @@ class BuildRecipe:
         Args:
             known: Provides the sizes and the framing where the recipe has none.
         """
-        # The framing of a lip-sync model is fixed, and does not carry over to other models.
+        # The clips of a lip-sync model follow the face, with a fixed framing. `target.face_crop` marks such a model,
+        # which takes no framing from `known`. `known.face_share` says that `known` was made for one, and its framing
+        # does not carry over to other models.
         known_framing = "auto" if known.face_share else known.framing
         framing = self.framing or (None if target.face_crop else known_framing)
         crops = resolve_export_crops(target, self.size, framing, known, lengths)
@@ -142,9 +144,10 @@ class BuildRecipe:
         if not user_config.run.store_analysis:
             tree["people"] = {"find": False}  # Face embeddings are kept in the analysis.
 
-        # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. The
-        # user's limits on the audio judge the whole shot, and not only the person's own turn to speak (`own_turns`).
-        # `character.each` tracks every person in the image.
+        # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. With
+        # `own_turns`, the audio statistics cover only the person's own turn to speak. It is turned on if every person
+        # in the image is tracked (`character.each`), unless the user has set limits on the audio, which are meant for
+        # the whole shot.
         if user_config.sound.measure:
             tree["sound"] = sound | {"own_turns": user_config.character.each and not has_limits(user_config.sound)}
         if self.target is not None:

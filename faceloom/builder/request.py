@@ -229,18 +229,21 @@ class BuildRequest:
             fps = export_record.fps
             control = export_record.control
         elif fps is None and target.packed and config.export.seconds and config.export.fps != target.fps:
-            # For a new export that packs its clips into tars, use the rate that the build began with. Released versions
-            # export a folder at 24 fps from any build.
+            # For a new export that packs its clips into tars, use the rate that the build began with. An export of
+            # separate files keeps the trainer's default rate, as in earlier releases.
             fps = config.export.fps or None
         target = add_control_videos(self.target, target_of(self.target, fps), control)
 
         # Resolve the lengths and the crops.
+        # ``max_duration_s`` is the time from the first to the last frame of the longest clip. ``export.seconds`` is N /
+        # fps for the N frames that the dataset was curated for, so half a frame less admits N frames but not N + 1.
         max_duration_s = window_seconds(config)
         if config.export.seconds:  # The window (the analysed frames) of a short clip is longer than the clip.
             max_duration_s = min(max_duration_s, config.export.seconds - 0.5 / target.fps)
 
-        # Requested lengths need only fit into a window, or into ``window.longer_s``. The default length also stays
-        # within the clips that the dataset was curated for.
+        # Requested lengths need only fit into a window, or into the longer span that curation may have found around
+        # each sample (``window.longer_s``). The default length also stays within the clips that the dataset was curated
+        # for.
         requested_frames = self.frames or (export_record and export_record.lengths) or None
         frames = resolve_export_lengths(
             self.target,

@@ -100,7 +100,10 @@ class BuildResult:
     person_seconds_out: float = 0.0
     """The duration of the kept footage, with a second counted once for each person who is kept."""
     estimated: bool = False
-    """Whether the durations are estimates. That happens only if many entries had just their best windows of frames tried."""
+    """Whether the durations are estimates, because the position of some samples within their entry is only a guess.
+
+    These samples count as if they overlapped no other.
+    """
     photos: int = 0
     """The number of photos. Since they give no sample, they count as rejected or failed ``clips``, but not as ``videos``.
     """
@@ -219,7 +222,8 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
 def _add_cut_times(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> dict[str, Any]:
     """Return a copy of ``stretch`` with the times of the cuts that made its shot too short.
 
-    The cached times are not keyed by the stretch, so use this only for the dataset's longest stretch of that kind.
+    The dataset caches only one such result, whichever stretch it was computed for. So pass only the dataset's longest
+    stretch that was rejected because its shot is too short.
     """
     from faceloom.audit.cuts import look_up_cut_times  # slow to import
 

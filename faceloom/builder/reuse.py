@@ -165,6 +165,8 @@ class EarlierBuild:
             for receipt in read_receipts(self.dataset):
                 merged = TakedownKeys.of([receipt, existing.get(receipt.name, receipt)])
                 update = {"keys": tuple(sorted(merged.keys))}
+                # Each known checksum of a removed video gives a `size` key. A receipt with such a key must list the
+                # keys whose videos have no known checksum. Without any, readers assume that of all its keys.
                 if merged.knows("size"):
                     update["keys_without_checksums"] = tuple(sorted(merged.keys_without_checksums))
                 write_receipt(self.new, receipt.model_copy(update=update))

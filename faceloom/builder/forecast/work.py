@@ -148,7 +148,9 @@ def estimate_curation_work(
     sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
     num_samples = usable_fraction * sample_yield.samples
     window_s = sample_yield.filled * config.window.frames / config.video.fps
-    # A take is measured in sections of a sample's length, and its sample is full even if the take is short.
+    # With ``--frames take``, a window can be longer than a sample. It is measured in sections of a sample's length,
+    # each of which costs as much as a sample. Its stored sample is charged at full size, however much of the window is
+    # filled.
     num_sections = max(1.0, window_s * config.video.fps / schema.FRAMES) if config.export.takes else 1.0
     sample_bytes = (1.0 if config.export.takes else sample_yield.filled) * build_costs.sample_bytes
     decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9

@@ -95,7 +95,8 @@ class ReviewOverview:
         samples = pa.table(
             [column for group in map_ahead(read, column_groups) for column in group], SAMPLE_SPANS_SCHEMA
         )
-        # Another count means that files of the ledger were put back, so cached row numbers would be wrong.
+        # If the count differs from the record's, files of the ledger have been replaced, for example by older copies.
+        # The row numbers in the cached tables would then be wrong, so stop using the cache.
         self.is_large &= len(samples) == self._num_samples
         return samples
 
@@ -105,8 +106,9 @@ class ReviewOverview:
         Args:
             samples: Returns the result of :meth:`read_samples`. It is called only if the ranking must be computed.
         """
-        # The record covers neither of these. The columns of measures can replace the ledger's statistics, and the keys
-        # identify the footage and people that were taken down, which are not shown.
+        # The ranking has two inputs that the dataset's record does not cover. The columns of added measures can replace
+        # the ledger's statistics, and the takedown keys identify the footage and people that were taken down, which are
+        # not shown.
         dependencies = [
             [measure.checksum for measure in self.table.sources.measures],
             sorted(read_takedown_keys(self._dataset).keys),

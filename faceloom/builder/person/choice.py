@@ -188,6 +188,9 @@ class _PersonSearch:
         Args:
             ids: The people who have the id or name now.
         """
+        # An earlier release clustered faces less strictly, so face tracks may have left the id that the user knows.
+        # ``whole_ids`` are the people who consist only of such face tracks, and ``mixed_ids`` those who have others
+        # too.
         whole_ids, mixed_ids = find_split_off_people(self.people, {id_or_name, *ids})
         if not (split_ids := (whole_ids | mixed_ids).difference(ids)):
             return set()
@@ -198,8 +201,9 @@ class _PersonSearch:
         if id_or_name not in self.wanted.ids:
             split_ids -= {row["person"] for row in rows if row["person_name"]}
 
-        # A split-off person who also has other face tracks may be a stranger. But if it is already chosen together with
-        # the id, as after it has gained new footage, repeating the command must not remove it from the export.
+        # A person of ``mixed_ids`` may be a stranger, and is normally not accepted. The exception is one who is already
+        # chosen together with all of ``ids``, such as a person of ``whole_ids`` who has since gained new footage.
+        # Repeating the command must not remove that person from the export.
         chosen_ids = {row["person"] for row in rows if row["chosen"]} if has_person_choice(self.people) else set()
         accepted_ids = split_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
         self.notes.extend(

@@ -7,7 +7,8 @@ Three tables with one row per source are compared:
 - The *last listing* is ``sources.parquet``. It has each file's *stamp*, a cheap hash of its name and storage metadata.
 
 Renamed sources get their old names back. Changed sources are curated again in a *revision*, whose rows replace the old
-ones. A source with a takedown is not curated again when its file changes.
+ones. A changed source with a takedown is *barred*: it is not curated again, because the removed footage would come back
+under new ids.
 
 The columns that decide the logic here are:
 
@@ -197,7 +198,8 @@ def compare_sources(
     if request.retry_failed or retried_entries:
         lines.append(f"retrying {pluralize(len(retried_entries), 'failed video', grouped=True)}")
 
-    # Planning refuses a manifest that has none of the dataset's entries, as that of another dataset, unless this is set.
+    # Planning takes a manifest that has none of the dataset's entries for that of another dataset, and refuses it.
+    # `belongs_to_dataset` turns that check off.
     belongs_to_dataset = not is_missing.all() and (
         _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
     )
@@ -482,8 +484,9 @@ def _mark_missing(listing: pa.Table, missing: pa.Table) -> pa.Table:
 def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     """Update the special row of ``sources.parquet`` that counts the photos which a build without ``--stills`` skips.
 
-    A takedown uses it to report that it has not searched these photos. The row is removed if the build has
-    ``--stills``, or if it is about this footage and that has no such photos or is a list of videos.
+    A takedown uses it to report that it has not searched these photos. A build with ``--stills`` removes the row. If
+    this run skips no photos, or its footage is a list of videos, the row is removed only if it names this run's
+    footage.
     """
     if request.stills is not None:
         return listing.filter(listing["unread_photos"].is_null())
@@ -538,8 +541,9 @@ def _mask_omitted(
     sources = origin_sources["source"]
     is_omitted = ~is_in_array(sources, listed["source"].filter(~is_missing)) & ~is_in_array(sources, curated["source"])
     is_omitted &= ~to_numpy_mask(origin_sources["failed"]) & to_numpy_mask(origin_sources["duplicate_of"].is_null())
-    # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
-    # video.
+    # If the reused builds use one name for different videos, the listed files are not compared with these videos'
+    # checksums, and such a video may be listed under another name. So it counts as omitted only if no listed file has
+    # its size.
     is_unambiguous = is_in_array(sources, joined_sources["source"])
     is_omitted &= is_unambiguous | ~is_in_array(parse_sizes(origin_sources["checksum"]), listed["size"])
     return is_omitted

@@ -128,8 +128,9 @@ class Relisting:
         relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
         yield from format_source_note(relabelled, "the labels have changed, and the samples will be updated")
 
-        # Warn if a new label names a person or licence that was taken down. With the key ``path``, the check also
-        # matches names that were taken down from another list.
+        # Warn if a new label names a person or licence that was taken down. The key ``path`` makes ``has`` treat the
+        # row as an entry that is still to be processed, for which it also matches a person's name that was taken down
+        # from another list.
         if labels and (taken_down := read_takedown_keys(self._request.dataset)):
             is_taken_down = [
                 taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"], "path": None})
@@ -196,13 +197,15 @@ class Relisting:
             footage, to_numpy_mask(last_seen["list"].is_null())
         )
 
-        # The file is still the same list if it has any of the entries that it owned, perhaps at another time.
+        # The file still counts as the same list if it has any of the entries that it owned, even with shifted times
+        # (``moved``) or under the new id of a revision.
         is_same_list = (is_owned & (is_listed | to_numpy_mask(clips["moved"]))).any()
         is_same_list |= to_numpy_mask(
             pc.equal(look_up_sources(self.new_sources, revised_sources)["list"], list_id)
         ).any()
         paths = pc.coalesce(last_seen["path"], clips["path"])
-        # The row of a missing file is not removed when other footage gets its name.
+        # ``follows_list`` marks the entries that this list may take out. Those of a missing file are exempt if other
+        # listed footage now has its path, because the list then lacks them although the user has removed no row.
         follows_list = (
             is_owned & is_same_list & ~(to_numpy_mask(last_seen["missing"]) & is_in_array(paths, listed["path"]))
         )
@@ -217,7 +220,9 @@ class Relisting:
         self._is_out |= is_removed
         self._stays = ~is_listed & ~self._is_out
 
-        # The list owns a source from now on, unless the dataset has entries of it that this list does not account for.
+        # The list now owns the sources that it names or owned before. The exception is a source with an unlisted entry
+        # that this list may not take out, unless that entry is already left out and was not this list's. Such a source
+        # gets no owner.
         is_affected = is_in_array(sources, list_sources) | is_in_array(sources, clips["source"].filter(is_owned))
         has_foreign_clips = is_in_array(
             sources, clips["source"].filter(~is_listed & ~follows_list & (~self._is_out | is_owned))
@@ -228,7 +233,8 @@ class Relisting:
     def _guess_ownership(self, footage: Path, has_unknown_owner: Flags) -> Flags:
         """Return a mask of the entries that the list ``footage`` probably owns, among those without a recorded owner.
 
-        Released versions recorded no owner. But they named the corpus after the list, and kept the last listing.
+        Earlier releases recorded no owner. But they named the corpus after the list's stem, and kept the last run's
+        manifest. So the list is taken to own the entries of that corpus whose sources are in that manifest.
         """
         has_unknown_owner &= to_numpy_mask(pc.equal(self._clips["dataset"], footage.stem))
         if has_unknown_owner.any():

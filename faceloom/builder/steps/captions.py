@@ -87,7 +87,8 @@ class BuildPrompts:
         options = {
             name: _normalise_option(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None
         }
-        # A lost record is not read if options were passed, because they replace it.
+        # `read_prompts` raises if the dataset has lost its ``prompts.json``. Skip it in that case if options were
+        # passed, because they replace the file.
         stored_record = read_prompts(self._root) if not options or has_file(self._root, PROMPTS_NAME) else None
         self._uninherited_captioner = None
         """The captioner of a reused build, which is suggested to the user but not taken over."""
@@ -154,7 +155,8 @@ class BuildPrompts:
 
             # No block has captions yet, so all will be made for this view, and the record can already say so.
             if view is not None and not captioned_blocks:
-                # Without an inventory, a build that has described its samples would count as finished.
+                # Write an inventory before `described` is set. A dataset with `described` but no inventory is taken for
+                # a finished build of an earlier release, and must then have all the files of one.
                 add_to_inventory(self._root, [PROMPTS_NAME])
                 self._save_record(described=_fingerprint_view(view), asked=self._captioner_fingerprint)
         if view is None or self._record.described != _fingerprint_view(view):

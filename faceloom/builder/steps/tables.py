@@ -26,6 +26,7 @@ def check_tables(dataset: Path, reused: Sequence[Path]) -> list[str]:
         reused: The datasets of the earlier builds that ``--reuse`` names. Their tables of captions count too.
     """
     record = DatasetRecord.load(dataset)
+    # A measure without a `declaration` holds the columns of a table that was passed to `faceloom measure --table`.
     joined_tables = [measure for measure in read_measures(dataset) if measure.declaration is None]
     reasons = [reason for table in joined_tables if (reason := table.explain_unusable(record, dataset))]
     return [f"note: {note}" for note in (*reasons, *_check_caption_tables(dataset, record, reused))]
@@ -35,6 +36,8 @@ def _check_caption_tables(dataset: Path, record: DatasetRecord, reused: Sequence
     """Yield a note for each table that has, or may have, captions for samples that it has not reached."""
     num_blocks = record.manifest.blocks
     uses = _inherit_caption_tables(dataset, reused)
+    # A `TableUse` records the last application of one table. Its `blocks` is the number of blocks, from the first, for
+    # which the table need not be applied again.
     for use in uses:
         if use.blocks >= num_blocks:
             continue

@@ -124,6 +124,8 @@ def advise_check(dataset: Path, block_number: int, clip_id: str, overrides: Sequ
             rows = LedgerRowFinder(dataset, record, SCHEMA).find_rows([clip_id], "clip_id")
             block = ReselectionBlock(block_number, rows, block_number in list_analysed_blocks(dataset))
             ((totals, _),) = reselect_block(dataset, block, [ReselectionQuery(config)], read_takedown_keys(dataset))
+            # ``open_s`` is the footage whose outcome the analysis cannot predict, and ``fates["new"]`` is the number of
+            # samples that the settings would add.
             if round(totals.open_s, 1) and not totals.fates["new"]:
                 return (
                     "Another filter may still reject it, and the stored analysis of this footage is too incomplete to "

@@ -1,7 +1,8 @@
 """Preserve the captions of samples whose segment is curated again because of a reviewer's cut.
 
 Applying a cut gives all samples of the segment new ids, so their captions are found by face track and time instead. The
-ledger's column ``lane`` is the number of a face track within its shot.
+ledger's column ``lane`` is the number of a face track within its shot, and :data:`CUT_COLUMN` holds the id of the cut
+that made a sample, if any.
 """
 
 from collections import defaultdict
@@ -95,7 +96,8 @@ def _find_caption(
         fields: The sample's encoded fields, for ``describe``.
         analysis: Returns the stored analysis of the sample's segment, for ``describe``.
     """
-    # A copy of a stored sample may have another face track number than its original.
+    # Samples of former algorithms are copied over a cut instead of being made again, and ``copied_from`` names the
+    # stored sample. Look that up by its id, because the copy may have another face track number.
     if (origin := decision.copied_from) is not None:
         for old_row, caption in chain.from_iterable(earlier_captions.values()):
             if old_row["clip_id"] == origin.clip_id:
@@ -134,7 +136,8 @@ def _is_same_sample(old_row: RowDict, new_row: RowDict, cuts: Mapping[str, Revie
     if cut is None or cut.places[0].origin_s:
         return is_at_origin(get_origin(old_row), get_origin(new_row))
 
-    # A cut without a stored origin says only where its sample last was. If it names none, it takes over the one that it
-    # overlaps.
+    # This cut has no stored origin. Its ``others`` hold the span that the replaced sample had when the reviewer cut it.
+    # If it has no ``others``, the new sample's own span is used instead. The old row is the same sample if it contains
+    # the middle of that span.
     t0_s, t1_s = get_origin(new_row) if cut.others else (new_row["t0_s"], new_row["t1_s"])
     return bool(old_row["t0_s"] <= (t0_s + t1_s) / 2 < old_row["t1_s"])

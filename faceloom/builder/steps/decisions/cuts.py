@@ -185,8 +185,9 @@ def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | No
     write_manifest((replace(_as_manifest_entry(row), revision=None) for row in rows), manifest)
     plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
-    # The cuts reach the workers together with the stored analysis, and with the samples that today's algorithms would
-    # not make again.
+    # The cuts reach the workers together with the stored analysis. ``later_run`` is set if the dataset was begun with
+    # other algorithms than today's. Curation would then not find the segments' other samples again, so these are passed
+    # along to be copied.
     reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
     if plan.later_run is not None:
         carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
