@@ -68,8 +68,8 @@ class Dataset:
     Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
 
     Methods raise :class:`UserError` for an invalid argument or a missing or damaged table, and :class:`DamageError` for
-    a damaged shard. A build that has not finished its last steps has only the scope ``"stored"``, and so has a
-    repack that has missed a takedown of its original.
+    a damaged shard. A build that has not finished its last steps has only the scope ``"stored"``, and so has a copy
+    from ``faceloom shards repack`` that still holds samples which were taken down from its original.
     """
 
     path: Path

@@ -141,6 +141,7 @@ class ExportShardReader(ShardedDataset):
 
         # Runs that were restored from a loader's state may name tars that have been rewritten since.
         self.watch.forget({run.sha256 for run in runs})
+        # This flag of the base reader says that a loader's state must describe it even if no sample is skipped.
         self.is_named = True
         self.initialise_reading()
 
@@ -276,6 +277,7 @@ class _ExportWatcher(TakedownWatcher):
 
     def update(self) -> None:
         """Reload ``shards.json`` if it has changed, and evict the replaced tars from the cache."""
+        # `seen` is the checksum that the shard list had at the last poll.
         if not origin.has_checksum(self.root, self.seen, SHARDS_NAME):
             data = origin.read_file(self.root, SHARDS_NAME)
             previous_shards = self.gaps

@@ -89,7 +89,9 @@ def has_accelerator() -> bool:
 def is_called_by_script() -> bool:
     """Return whether the call stack is free of Accelerate's data loader, Transformers' ``Trainer`` and Lightning.
 
-    The ``Trainer`` counts as a framework because it reads a loader in the same form in which it has measured its length.
+    ``ShapeSampler.__len__`` may tell a script the number of batches of all ranks, because a script asks before
+    Accelerate's ``prepare`` splits the loader. The ``Trainer`` must not get that number, because it iterates over a
+    loader in the form in which it has asked for its length.
     """
     frameworks = "accelerate.data_loader", "transformers.trainer", "lightning.", "pytorch_lightning."
     return not any(_get_module_name(frame).startswith(frameworks) for frame in _walk_stack())

@@ -42,7 +42,10 @@ class ShapeOrder(Protocol):
         """Return the number of positions in an epoch."""
 
     def at(self, position: int) -> tuple[int, int]:
-        """Return the epoch and the index of the sample at ``position``. The epoch counts its earlier occurrences."""
+        """Return the epoch and the index of the sample at ``position``.
+
+        The epoch is the number of times that this sample has occurred at earlier positions.
+        """
 
 
 class _OrderFactory(Protocol):

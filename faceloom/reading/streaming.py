@@ -66,8 +66,9 @@ def _decode_own_array(own_fields: Collection[str], key: str, data: bytes) -> Any
     """Decode an array of a user's layer, as a handler of ``webdataset``. Return None for any other field.
 
     Args:
-        own_fields: The requested arrays. A field that an earlier stage has added, such as ``label.cls``, looks alike.
-        key: The requested name of the field, after a dot.
+        own_fields: The names of the requested arrays, such as ``speech.features``. They cannot be recognised by their
+            form, because an earlier stage of the pipeline may have added a field such as ``label.cls``.
+        key: The field's name with a leading dot, as ``webdataset`` passes it.
     """
     if (name := key.removeprefix(".")) not in own_fields:
         return None

@@ -153,7 +153,9 @@ class MixPlan(ShapePlan):
     """The plan that the resumable loader follows for a mix. ``batch`` is the global batch size."""
 
     def __init__(self, datasets: Sequence[DatasetShape], layout: MixLayout, seed: int, batch: int) -> None:
-        # Users never see these epochs, and long ones keep the rounding error in each shape's fraction small.
+        # With weights, each shape's number of draws per epoch is rounded, which distorts the weights if an epoch is
+        # short. So use epochs of at least `PERIOD` draws. The loader is endless, so their length does not matter
+        # otherwise.
         self._layout = MixLayout(layout.sizes, layout.quotas, min_epoch_length=PERIOD)
         super().__init__(datasets, self._layout, seed, batch)
 

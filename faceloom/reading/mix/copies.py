@@ -61,8 +61,8 @@ def find_cross_dataset_copies(
 
     Args:
         tables: The table of samples of each dataset, by its index in the mix.
-        list_excluded: Returns the ids that a condition excludes by name from the dataset with an index. Their footage
-            is left out of all datasets too.
+        list_excluded: Maps a dataset's index to the ids that the user's ``where`` singles out for exclusion, as
+            ``source_key <> 'a.mp4'`` does for that video's rows. Their footage is left out of all datasets too.
 
     Returns:
         The samples to leave out, by the index of their dataset. Datasets that share nothing may be missing.
@@ -71,7 +71,9 @@ def find_cross_dataset_copies(
     if not members:
         return {}
 
-    # A fault in the image is also in the worse copies. An excluded test video must not return in any version.
+    # Bar in the other datasets what one dataset does not want. A dropped sample bars its worse copies, which share its
+    # fault, but not a better version. A sample that `where` excludes may belong to a test set, so it bars every
+    # version. `is_used` marks the samples that each dataset still trains on.
     barred = {index: [left_out.SCHEMA.empty_table()] for index in members}
     is_used = {index: ~member.mask(tables[index].read_left_out()["clip_id"]) for index, member in members.items()}
     for index, member in members.items():
@@ -105,7 +107,9 @@ def find_cross_dataset_copies(
 
 
 def read_input_stamps(roots: Sequence[Path]) -> dict[Path, object] | None:
-    """Return a value that changes whenever the copies among these complete datasets may, if there is no condition.
+    """Return the change stamps of the files that determine the copies among these complete datasets.
+
+    While the result is unchanged, so is that of :func:`find_cross_dataset_copies` without ``list_excluded``.
 
     This costs one listing per remote dataset. The result is None if a storage cannot be listed, or has no ETags.
     """
@@ -189,7 +193,9 @@ def _mask_copies(member: _Member, other: _Member, is_unwanted: Flags, *, or_bett
     identities = pair_with_checksums(*pa.concat_tables([better_tracks, unwanted_tracks]).columns)
     is_related = np.asarray(is_among(identities[: len(better_tracks)], identities[len(better_tracks) :]), bool)
 
-    # A track that both datasets have was compared by place above, which spares its other samples.
+    # A track that both datasets have is related to itself, which would mark all its samples. Only those that overlap an
+    # unwanted one must be marked, as `is_copy` already does. So a relation counts only for a worse copy or, with
+    # `or_better`, for a sample from another file.
     worse_ids = member.relations["clip_id"].filter(member.relations["copy_of"].is_valid())
     is_worse = np.asarray(is_among(get_track_ids(member.samples), worse_ids), bool)
     unwanted_files = other.places["file"].filter(is_unwanted)
@@ -207,8 +213,9 @@ def _find_worse_tracks(relations: pa.Table, best_elsewhere: pa.Table) -> pa.Chun
     better_tracks = pa.table([copies["copy_of"], copies["copy_of_checksum"]], _TRACK_COLUMNS)
     own_tracks = pa.table([relations["clip_id"], relations["file_checksum"]], _TRACK_COLUMNS)
 
-    # A track without a checksum is taken for the first one with its id. The dataset's own tracks come first, so that a
-    # sample stays if it is not known which dataset has the better version.
+    # `pair_with_checksums` joins each id with its file's checksum. Where that is unknown, it uses the first known
+    # checksum of a row with the same id. The dataset's own tracks come first, so that such a better version is taken
+    # for one of them, and its copy is not returned.
     identities = pair_with_checksums(*pa.concat_tables([own_tracks, better_tracks, best_elsewhere]).columns)
     own_ids = identities[: len(own_tracks)]
     better_ids = identities[len(own_tracks) : len(own_tracks) + len(better_tracks)]

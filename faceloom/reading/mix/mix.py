@@ -43,7 +43,8 @@ class _StoredIds(NamedTuple):
 
     Attributes:
         rows: The ``clip_id`` and ``part`` of the stored samples, in the order of the tars.
-        rows_by_scope: Those rows that are in a scope, after the stamps of the files from which they were chosen.
+        rows_by_scope: A cache for :meth:`DatasetMix._list_rows`. It maps a scope to a pair: the result of
+            :func:`read_input_stamps` when the rows were chosen, and those of ``rows`` that are in the scope.
     """
 
     records: dict[int, DatasetRecord]
@@ -57,9 +58,9 @@ class DatasetMix(Dataset):
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
     scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that
-    ``faceloom copies`` has found between the datasets. What one dataset has dropped, or ``where`` excludes from it by
-    name, is excluded from all. If an earlier dataset uses a sample's id for another video, the sample's ``__key__`` is
-    ``ID@INDEX``.
+    ``faceloom copies`` has found between the datasets. Footage that a reviewer has dropped in one dataset is excluded
+    from all. So is footage that ``where`` singles out for exclusion, as ``source_key <> 'a.mp4'`` does. If an earlier
+    dataset uses a sample's id for another video, the sample's ``__key__`` is ``ID@INDEX``.
 
     Attributes:
         datasets: The members of the mix.
@@ -125,7 +126,9 @@ class DatasetMix(Dataset):
         except pa.ArrowException as error:
             raise UserError(f"the tables of {self} have incompatible columns ({error}); select other columns") from None
 
-        # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
+        # When all columns are read, a member omits those of an added measure or table that is unfinished or outdated.
+        # If another member has these columns, raise an error for the member that omits them, instead of filling its
+        # rows with nulls.
         for dataset in datasets if member_columns is None else ():
             with _name_dataset_in_errors(dataset):
                 dataset.read_table().require_complete_measures(schema.names)
@@ -139,7 +142,8 @@ class DatasetMix(Dataset):
 
         Exactly one of the datasets must have the id, unless it is written as ``ID@INDEX`` with the index of its dataset.
         """
-        # Only the places of the samples are cached. The sample itself, with its labels, is read from the current files.
+        # Only the ids of the samples and their blocks are cached. The sample itself, with its labels, is read from the
+        # current files.
         stored = self._read_stored_ids()
         if isinstance(which, str):
             index, sample = self._read_by_key(which, stored)
@@ -149,7 +153,7 @@ class DatasetMix(Dataset):
         return NotebookSample(sample | {"__key__": key, DATASET_INDEX_KEY: index})
 
     def _read_by_key(self, key: str, stored: _StoredIds) -> tuple[int, NotebookSample]:
-        """Read the sample with an id or an ``ID@INDEX``, and return it after the index of its dataset."""
+        """Read the sample with an id or an ``ID@INDEX``, and return its dataset's index and the sample."""
         matches = {}
         clip_id, dataset_indices = parse_key(key, len(self.datasets))
         for index in dataset_indices:
@@ -170,7 +174,7 @@ class DatasetMix(Dataset):
         return matches.popitem()
 
     def _read_by_row(self, which: int, scope: Scope, stored: _StoredIds) -> tuple[int, NotebookSample]:
-        """Read the sample in a row of :meth:`samples`, and return it after the index of its dataset."""
+        """Read the sample in a row of :meth:`samples`, and return its dataset's index and the sample."""
         rows_by_dataset = self._list_rows(scope, stored)
         counts = [
             len(rows_by_dataset[index]) if index in rows_by_dataset else dataset.count(scope)
