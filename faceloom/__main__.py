@@ -7,7 +7,9 @@ import sys
 _READING_COMMANDS = {"status", "verify", "people", "explain"}
 """The commands that run no code of the user."""
 _QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "build", "encode"}
-"""The commands that often do little more than import, so that pandas and garbage collections are much of their time."""
+"""The commands that often finish soon after their imports. They save much of their time by skipping PyArrow's needless
+import of pandas, and the garbage collections during imports and at exit.
+"""
 
 
 def main() -> None:

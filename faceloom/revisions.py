@@ -10,8 +10,8 @@ If the same input now produces different content, record that in one of two ways
   ``curation/stored_settings.py``, once per release, and name the release in ``DatasetRecord.begun_by``. Older datasets
   can then still grow, and record which version has made each block. Also change the key of any stored analysis that is
   affected.
-- Otherwise raise a revision. The first revision is ``"0.1.0"``, after the release that introduced them, and the next one
-  is ``"2"``.
+- Otherwise raise a revision. Each constant below starts as ``"0.1.0"``, the release that introduced revisions, and is
+  raised to ``"2"`` when its content first changes.
 
 Encoders of face tokens and codecs have their own revisions, under ``version`` in their fingerprints. Faceloom's own
 weights need none, because refitted weights are a new version beside the old one (see ``faceloom/weights/own.py``).
@@ -37,4 +37,6 @@ FACE = "0.1.0"
 LATENTS = "0.1.0"
 """Covers a layer of latents: how landmarks are drawn, and which images are encoded."""
 ANIMATION = "0.1.0"
-"""Covers the videos of ``faceloom animate``. Those of the first release may show the seams between windows more clearly."""
+"""Covers the videos of ``faceloom animate``. Videos from the first release have the same revision, although they may
+show the seams between windows more clearly.
+"""

@@ -376,8 +376,9 @@ def explain(
 
 
 def _advise_check(dataset: Path, block: int, clip_id: str, overrides: Sequence[str]) -> str:
-    """Say how to try suggested settings on a video or segment. This loads all steps of curation, which a kept video
-    does not need.
+    """Return a line that says how to find out whether the looser settings ``overrides`` would keep more of a video.
+
+    The import is inside this wrapper because it loads all steps of curation, and a kept video needs no such advice.
     """
     from faceloom.builder.summary.what_if import advise_check
 

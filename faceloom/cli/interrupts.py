@@ -55,6 +55,7 @@ def format_resume_command() -> str | None:
         arguments.append(resume_option)
 
     # If a launcher has started this process, its own command line would resume the work on one node or rank only.
+    # `slurm/build.sbatch` is recognised by the variable that it sets for the exit file.
     if os.environ.get(EXIT_FILE_VARIABLE):
         return format_sbatch_command(list_sbatch_arguments("build.sbatch"), *arguments[1:])
     if command == "train" and "--ray" not in arguments:

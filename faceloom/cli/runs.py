@@ -119,7 +119,8 @@ def curate(
         if not plan or sample:
             fetch_large_models(settings)
 
-        # Blocks without a record can be recognised only by the settings that the hardware chose for them.
+        # The output has blocks, but no `dataset.json` with their settings. They can be recognised only by the settings
+        # that made them, so adapt the defaults to the hardware now, as their run did.
         if stored_settings is None and list_committed_blocks(out):
             settings = recipe.make_config(ClusterHardware.from_cluster(address))
 

@@ -207,7 +207,9 @@ def _findings_as_json(
     whole takedown.
 
     ``left`` lists the derivatives that the user must still deal with, and ``runs`` the dataset's training runs that
-    have, or may have, used the removed samples.
+    have, or may have, used the removed samples. ``beside`` has the paths that are cleaned along with the dataset, and
+    ``not_reached`` describes the places that the user must clean by hand. ``links`` are the symbolic and hard links
+    behind which the footage survives.
 
     Args:
         receipt: The path of the dataset's new or changed receipt, relative to the dataset, or None if there is none.

@@ -231,7 +231,11 @@ def train(
 
 
 def _train_as_rank(job: "Job") -> None:
-    """Train in this process, and exit with a code that tells the launcher whether to start the ranks again."""
+    """Train in this process, and exit with a code that tells the launcher whether to start the ranks again.
+
+    With several ranks, an error that may come from hardware or storage, and so may not recur, gives
+    ``RETRY_EXIT_CODE``. An error that would recur, such as bad input, is raised as in any other command.
+    """
     from faceloom.host.slurm import RETRY_EXIT_CODE
     from faceloom.training.distributed.gpus import read_world_sizes
     from faceloom.training.distributed.stop import Stop

@@ -7,10 +7,12 @@ needs Ray, and ``executor.py`` starts its workers either way.
 - The *driver* is the process that runs a command. Its *lease* is a lock file that keeps other drivers away from the output.
 - The *engine* gives work to *pools* of workers and retries it. A command's *procedure* interprets and writes the results.
 - An *item* is one unit of work, such as a video or a sample. The first pool may split it into *parts*. In the engine, a
-  *job* is an item or a part on its way through the pools. A *block* is a group of items that are written together.
+  *job* is an item or a part on its way through the pools. (In ``workload.py`` and the executors, a small or large "job"
+  instead means all the work of a command.) A *block* is a group of items that are written together.
 - For each job, a worker returns a small *result*, and a *payload* with the bulk data, which is passed on as a
   reference. An item is *decided* once all its parts have their final result.
 - Before a node of a cluster gets work, it must pass a *check* that it has the driver's code and can see its files. A
   node that is excluded from work, for this or another fault, is *barred*.
-- An *outage* is a period in which remote storage is unreachable, is busy or refuses the credentials.
+- An *outage* is a period in which remote storage is unreachable, is busy or refuses the credentials. While a download
+  makes progress, the worker sends *download reports*, so that it is not taken for hung at its deadline.
 """

@@ -64,7 +64,9 @@ _MAX_WORKER_LOSSES = 2
 _MAX_EXCUSED_NODE_LOSSES = 3
 """This many lost nodes are not blamed on a job."""
 _GPU_FAULTS = 20
-"""The run ends if a GPU error brings the number of workers that were lost on one job to this."""
+"""GPU errors are not blamed on a job, so they need a limit of their own. The run ends at a GPU error once the job has
+lost this many workers in its current pool, for any reason.
+"""
 _MAX_FULL_DISK_RETRIES = 8
 """How often a job is parked because of a full disk. After that, a full disk counts like any other loss."""
 _MAX_PARKED_JOBS = 20
@@ -75,8 +77,8 @@ WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"
 never start.
 """
 _MANY_CALLS = 64
-"""With at least this many pending calls, each pass of the loop handles all that have ended, because each wait visits
-them all.
+"""A pass of the main loop usually handles one ended call. With at least this many pending calls, it handles all that
+have ended, because the cost of each wait grows with their number.
 """
 TICK_S = 0.5
 """The interval at which deadlines are checked and progress is reported."""
@@ -475,8 +477,8 @@ class Engine[ItemT, ResultT]:
     def _requeue_if_node_at_fault(
         self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error_names: set[str]
     ) -> bool:
-        """Replace the worker and requeue its job if its node is barred or has caused one of the errors. Return whether
-        it was.
+        """Replace the worker and requeue its job if its node is barred, or may have caused one of the errors in
+        ``error_names``. Return whether the job was requeued.
         """
         # `NODE_ERRORS` names the errors that a faulty node may cause, such as a missing file or a failed download. For
         # those, `blame` tests whether the node can read the item's files.

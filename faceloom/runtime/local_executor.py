@@ -35,7 +35,9 @@ from faceloom.runtime.local_worker import STREAMING, Message
 from faceloom.runtime.worker_variables import make_allocator_variables
 
 _MIN_MAPPED_BYTES = 1 << 16
-"""Larger values are kept in shared pages, which do not count towards the memory limit of a later fork."""
+"""A worker's results of at least this size are kept in shared pages. A worker that is forked later inherits this
+process's memory, and its memory limit counts only private pages.
+"""
 _OUTPUT_TAIL_BYTES = 300
 """How much of a dead worker's output is searched for its last line."""
 
@@ -47,7 +49,7 @@ _processes: list["_WorkerProcess"] = []
 """The workers that have not been killed, in the order of their creation."""
 _processes_lock = threading.Lock()
 _lifelines: set[int] = set()
-"""This process's ends of the pipes whose closing kills the children."""
+"""The write end of one pipe per child. A child ends itself when its pipe is closed, as happens if this process dies."""
 _wants_forks = False
 
 
@@ -100,7 +102,9 @@ class LocalRef:
 
 
 def _find_ref(ref_id: int) -> LocalRef:
-    """Return the reference with this id. A worker gets one that it can only hand back."""
+    """Return the reference with this id, when one is unpickled. If this process does not know the id, as in a worker,
+    create a reference without a value, which can only be sent back to the parent.
+    """
     return _refs.get(ref_id) or LocalRef(ref_id)
 
 
@@ -115,8 +119,8 @@ def wait(refs: Sequence[LocalRef], num_returns: int, timeout: float | None) -> t
 def run_task(function: Callable[..., Any], *arguments: Any) -> LocalRef:
     """Call one of Faceloom's own functions in this process, and return a ready reference to its result.
 
-    Ctrl-C takes effect only afterwards, so that a write is finished. No worker is forked meanwhile, which could inherit
-    the function's locks.
+    The function runs in a thread, which is waited for even after Ctrl-C, so that a write is not cut short. The caller
+    is blocked meanwhile, so it cannot fork a worker that would inherit a lock held by the function.
     """
     try:
         with ThreadPoolExecutor(1) as thread:
@@ -295,7 +299,9 @@ class _WorkerProcess:
         self._thread = threading.Thread(target=self._run, name="worker", daemon=True)
 
     def start(self) -> None:
-        """Start the child. This thread waits meanwhile, so that a fork finds it holding no lock."""
+        """Start the thread that launches the child, and wait for the launch. If the calling thread went on, a forked
+        child could inherit a lock that it had just taken.
+        """
         self.has_started = True
         self._thread.start()
         self._is_launched.wait()

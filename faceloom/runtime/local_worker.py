@@ -107,7 +107,10 @@ def _iter_values(request: bytes, workers: list[object]) -> Iterator[Any]:
 
 @contextmanager
 def _allow_memory_error() -> Iterator[None]:
-    """Let the signal of the memory limit interrupt the block. Elsewhere, its exception could cut a message short."""
+    """Unblock SIGUSR1, with which the worker's memory limit raises its error, during the block.
+
+    The signal is blocked at all other times, because the error could otherwise interrupt a message to the parent.
+    """
     try:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
         yield

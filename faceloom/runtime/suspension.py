@@ -29,7 +29,9 @@ class PauseTracker:
         self._stopped.set()
 
     def start(self) -> None:
-        """Start a thread that does nothing but read the clock, because time in which it is blocked counts as a pause."""
+        """Start the thread that reads the clock. It must do no other work, because any time in which it is blocked
+        would be mistaken for a pause.
+        """
         self._last_read_at = self._read_clock()
         self._stopped = threading.Event()
         threading.Thread(target=self._watch, args=[self._stopped], name="pauses", daemon=True).start()
@@ -48,7 +50,10 @@ class PauseTracker:
             return now
 
     def count_paused_s(self, start: float, stop: float) -> float:
-        """Return for how many seconds the process was suspended between two times, up to a result of :meth:`read_time`."""
+        """Return for how many seconds the process was suspended between two times.
+
+        Only recorded pauses count. To include one that has just ended, call :meth:`read_time` first.
+        """
         with self._lock:
             recent_pauses = takewhile(lambda pause: pause[1] > start, reversed(self._pauses))
             return sum(max(0.0, min(end, stop) - max(begin, start)) for begin, end in recent_pauses)

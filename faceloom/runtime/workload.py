@@ -20,7 +20,9 @@ _MAX_LOCAL_MIB = 512
 it writes them, which for this size takes about as long as Ray's start.
 """
 _MAX_FORKED_ITEMS = 32
-"""With more items, a worker's imports are repaid by the allocator's settings, which only a new process can have."""
+"""Up to this many items, workers may be forked, which saves their imports. With more, a new interpreter is faster
+overall, because the memory allocator's settings (``worker_variables.py``) take effect only in a new process.
+"""
 _MAX_LOCAL_READ_BYTES = 8 << 30
 """Reading more data than this is worth the time that Ray takes to start."""
 

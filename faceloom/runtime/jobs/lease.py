@@ -77,8 +77,9 @@ def check_held_leases() -> None:
 def _infer_last_renewal(holder: Holder, renew_s: float) -> float | None:
     """Estimate on our clock when ``holder`` last renewed its lease, from another lease of its process that we saw expire.
 
-    This lets one wait serve for all leases of a dead driver. Return None if no such lease was last renewed at about the
-    same time.
+    A driver may hold several leases, such as its job file and the lease on its output. Once one of them has been
+    watched until it expired, the others need not be watched for another minute. Return None unless such a lease has the
+    same process as ``holder``, and their last renewals are less than twice ``renew_s`` apart.
     """
     for dead_holder, first_seen_at in filter(None, (lease.expired_holder for lease in held_leases.copy())):
         offset_s = holder.renewed_at - dead_holder.renewed_at
@@ -234,8 +235,8 @@ class Lease:
             with exclusively(self.path) as is_locked:
                 self._renewed = clock()
 
-                # Of the takeovers, only that of an expired lease is a conditional write (on S3). It needs the file's
-                # ETag, which must be read before the content.
+                # On S3, an expired lease is taken over with a conditional write, which fails if the file has changed
+                # meanwhile. So read the file's ETag once the wait for expiry is over, and before the content.
                 version = (
                     read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
                 )

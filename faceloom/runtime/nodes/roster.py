@@ -518,7 +518,8 @@ class _NodeRoster:
         Raises:
             UserError: If only barred nodes can do some of the work, and the set-up has never worked.
         """
-        # A caller that names no pools cannot tell which nodes they depend on, so keep the earlier findings then.
+        # Without ``pools``, it is unknown which nodes the run's workers need. In that case, the nodes that were found
+        # indispensable earlier stay so for as long as they are barred.
         self._indispensable_nodes = self._indispensable_nodes & self.bars.keys() if not pools else set()
 
         # Consider work that needs a CPU, each pool's workers, and tasks that reserve nothing.
@@ -557,8 +558,9 @@ def _is_fault_valid(fault: NodeFault) -> bool:
 
 
 def _find_neighbour(file: str) -> list[str]:
-    """Return a list with one other file of the same local folder, or an empty one. A node that lacks both lacks the
-    mount.
+    """Return a list with one other file from the local folder of ``file``, or an empty list if there is none.
+
+    If a node can read neither file, it probably lacks the whole mount, and the fault is the node's and not the item's.
     """
     with suppress(OSError, ValueError), os.scandir(Path(file).parent) as entries:
         return list(islice((entry.path for entry in entries if entry.path != file and entry.is_file()), 1))

@@ -452,7 +452,10 @@ class Pool[ItemT, ResultT]:
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
     def set_node_quotas(self, quotas: Mapping[str, int], *, strict: bool) -> None:
-        """Resize the pool to a number of workers per node. While it has seats, it starts one worker even without jobs.
+        """Set the pool's seats on each node, and resize it to their total.
+
+        A pool that has seats starts one worker even if it has no jobs, because a node engine asks for a block only once
+        each of its pools has a worker.
 
         Args:
             quotas: The maximum number of workers for each node.

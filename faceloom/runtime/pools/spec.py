@@ -48,8 +48,8 @@ class PoolSpec[ItemT, ResultT]:
     to it.
     """
     backlog: int = 0
-    """How many jobs may wait per worker before another worker starts on demand. They should take about as long as a
-    start.
+    """How many jobs may wait per worker before another worker starts on demand. Choose it so that a worker needs about
+    as long for that many jobs as a new worker needs to start.
     """
     source: Callable[[ItemT], str | None] | None = None
     """Returns the URL that a worker must download for an item, or None.

@@ -36,7 +36,9 @@ from faceloom.runtime.scheduler.worker_slots import WorkerSlots
 from faceloom.storage.transfers import Attempts, StorageConfig
 
 MAX_TURN_S = 10.0
-"""The time after which a turn ends. A lease that has passed its check lasts at least three times as long."""
+"""The time after which a turn ends. The driver checks its lease before each turn, and a lease that passes cannot expire
+for at least another 30 s, so no write starts under an expired lease.
+"""
 
 
 class DelegableProcedure(Procedure[Any, Any], Protocol):
