@@ -7,7 +7,8 @@ decide which copy is kept. The stored tables are in
 
 - A *track* is one face, tracked through one shot, that has samples. Its *source* is its video, named by the columns
   ``dataset`` and ``source_key``. The column ``part`` is the number of its block.
-- A track's *signature* has a hash of the face and its motion at regular times, called *looks*.
+- A track's *signature* has a hash of the face and its motion at regular times, called *looks*. There are six per second
+  (``LOOKS_PER_S``).
 - An *alignment* says that two tracks show the same footage, and at which offset.
 - A *worse copy* is a sample that is left out of training and exports, because other samples show its footage better.
 - A ledger row is *replaced* if its manifest entry was processed again or removed.

@@ -54,12 +54,13 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
     from faceloom.duplicates.families import update_copy_rows
     from faceloom.duplicates.search import CopySearch
 
-    # The second `command` names the share of the dataset that is locked. Load the record again under the lease, because
-    # the dataset may have changed.
+    # The arguments are the command's name and the name of the lease, which here is the same. Load the record again
+    # under the lease, because the dataset may have changed.
     with lease_for_writing(root, command, command):
         record = DatasetRecord.load_complete(root)
-        # If the last change amended the labels, or which rows count, old tracks may count again. No earlier row can
-        # then be reused.
+        # The cause `labels` means that the last change rewrote labels in the ledger, and `rows` that it changed which
+        # ledger rows count as replaced. Replaced tracks may then count again, so no row of the previous table can be
+        # reused.
         if any(change.cause in ("rows", "labels") for change in record.history[-1:]):
             copies = SCHEMA.empty_table()
         copies = update_copy_rows(CopySearch(root, record), copies)

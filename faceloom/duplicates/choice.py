@@ -242,7 +242,8 @@ def sort_best_first(tracks: Sequence[SignatureTrack]) -> list[SignatureTrack]:
 
 def _compute_merits(tracks: Sequence[SignatureTrack], has_clarity: bool) -> tuple[float, ...]:
     """Return the merits of one source's tracks, in order of priority: face size times capped frame rate, frame rate,
-    sharpness, duration, and sharpness again.
+    sharpness, duration, and sharpness again. The repeat has no tolerance (see :data:`_TIE_RATIOS`), and so breaks the
+    remaining ties.
 
     Args:
         has_clarity: Whether the tracks have ``clear_px``. That value then stands for both face size and sharpness.

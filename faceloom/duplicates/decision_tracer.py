@@ -9,8 +9,9 @@ samples of that video.
 
 A place has its source's ``dataset`` and key (``source``), the id of the ``sample`` that the reviewer saw, and, if it is
 pinned, the checksum ``file``. A decision's action may ``drop`` or ``keep`` footage, give it a ``caption``, or ``cut`` a
-new sample from it, which replaces the sample at the decision's ``others``. A place's *origin* is the time span that its
-sample had before any cut, by which decisions follow a sample that cuts move.
+new sample from it, which replaces the sample at the decision's ``others``. A cut thus moves a sample to other times. A
+place's *origin* (``origin_s``) is the time span that its sample had before any cut. A decision with an origin follows
+that sample through cuts, and does not apply to another sample that a cut moves to the same times.
 """
 
 from collections import defaultdict
@@ -171,8 +172,9 @@ class DecisionTracer:
     def _list_cut_copies(self, place: FaceSpan, cut: ReviewDecision) -> list[_PlaceCopy]:
         """Return the copies of a cut's place to which the cut is carried over.
 
-        A cut makes a new sample. So it moves to a copy only if the reviewed source has changed, and the copy can give
-        the same sample.
+        A cut makes a new sample, which would be duplicated if the cut applied to both the reviewed video and a copy. So
+        it is carried over only if that video is no longer there under its name. The copy must also cover the whole
+        place and, if the reviewer chose a crop, have the same framing.
         """
         return [
             copy
@@ -184,7 +186,8 @@ class DecisionTracer:
         """Yield the counterparts in other copies of the place of a drop, a keep or a caption."""
         margin_s = _MARGINS_S.get(decision.action, 0.0)
 
-        # The decision goes wherever a cut of its sample goes, even if the copy lacks the footage that the reviewer saw.
+        # `moves` are the copies to which a cut of this decision's sample is carried over. The decision follows the
+        # sample there, even if the copy lacks the time span that the reviewer saw when deciding.
         moves = [
             copy
             for cut_place, copy in self._carried_cuts[self._files[place]]
@@ -201,7 +204,8 @@ class DecisionTracer:
             if times["t1_s"] == times["t0_s"]:
                 continue
             if place.origin_s == place.span_s:
-                # The sample had not been moved. The origin keeps the decision from reaching one that is moved here.
+                # The reviewer saw a sample that no cut had moved. Give the copy's place its own span as its origin, so
+                # that the decision does not apply to another sample that a cut moves there.
                 yield copy.place.model_copy(update={**times, "origin_s": (times["t0_s"], times["t1_s"])})
             elif not place.origin_s or not any(
                 (move.place.dataset, move.place.source) == (copy.place.dataset, copy.place.source)

@@ -46,8 +46,9 @@ def read_places(table: SampleTable) -> pa.Table:
 
     Returns:
         A table with ``clip_id``, ``part``, the video's checksum as ``file``, ``t0_s``, ``t1_s`` and ``face``. If
-        ``is_exact`` is false, the sample lies somewhere within that span. ``cut`` is equal for the samples that equal
-        settings make of one file.
+        ``is_exact`` is false, the sample lies somewhere within that span. ``cut`` joins the ledger's ``t0_s``,
+        ``t1_s``, ``lane`` and ``box`` into one text. Within one file, it recognises a sample that two datasets have cut
+        alike, even if its exact place is unknown.
     """
     time_columns = ["t0_s", "t1_s"]
     stored_rows = table.read(

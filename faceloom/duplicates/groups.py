@@ -76,7 +76,9 @@ def get_entry_ids(rows: pa.Table) -> pa.Array:
 
 
 def read_kept_tracks(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
-    """Return one row for each track of a dataset, sorted by id. Without the column ``track``, an entry counts as one.
+    """Return one row for each track of a dataset, sorted by the track's id, which is in the column ``clip_id``.
+
+    If the ledger lacks the column ``track``, all samples of a manifest entry count as one track.
 
     Args:
         select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.

@@ -8,7 +8,8 @@ Start with ``registration.py``. A dataset stores its links through ``shards/side
 - A *repack* is a dataset whose samples were copied from another. Its *originals* are that dataset and, in turn, that
   dataset's originals. The chain ends at the *build*, which was made from footage.
 - A *state* is a version of a dataset, identified by the first digits of its checksum. A dataset gets a new state when
-  it changes, as when it grows or has a takedown. Its first state is its lasting ``id``.
+  it changes, as when it grows or has a takedown. Its first state is its lasting ``id``. A *copy* of a dataset's folder,
+  such as a backup, has the same id.
 - A *derivative* is an export, a training run or a dataset that was made from a dataset. The link to it, or to an
   original, is an *entry*: a small file in the dataset's folder, read as a :class:`Derivative`.
 - A *use* is the set of samples of one dataset that a run trains or validates on. A run's *lineage* lists its own uses

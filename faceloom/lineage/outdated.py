@@ -1,4 +1,9 @@
-"""Describe what has changed in the originals of a repack since it was made, and refuse one that missed a takedown."""
+"""Describe what has changed in the originals of a repack since it was made, and refuse one that missed a takedown.
+
+A dataset's record lists its takedowns in ``removals``, with hashes in place of sample ids. A takedown deletes some
+samples from the tars. It *withholds* the ``doubtful`` ones, which may show or voice the person: they stay in the tars,
+but count as dropped until a reviewer restores them.
+"""
 
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -61,7 +66,8 @@ def _count_taken_down(root: Path, record: DatasetRecord, original_root: Path, or
     if not ids:
         return 0
 
-    # Deleted footage may have returned under another licence, and a reviewer may have restored a doubtful sample.
+    # Count only the samples that the original still drops or lacks. Since the takedown, a reviewer may have restored a
+    # doubtful sample, and deleted footage may have been added again under another licence.
     original_table = SampleTable(original_root, original)
     dropped_rows = original_table.read_left_out("not_dropped").filter(pc.field("reason") == DROPPED_REASON)
     count = len(ids.intersection(dropped_rows["clip_id"].to_pylist()))
@@ -74,7 +80,9 @@ def _list_takedowns_since(record: DatasetRecord, states: list[str]) -> list[Take
     """Return the takedowns of a dataset since it last had one of the given states, or all if it never had any."""
     bases = set()
 
-    # A repair adds to ``removals`` too. Older releases recorded no ``history``, so that may be shorter.
+    # Go back through the changes, and collect the checksum from before each, which is a takedown's ``base``. Skip
+    # repairs, which add to ``removals`` too. ``continues`` has the earlier checksums and ``history`` their causes, but
+    # the latter may be shorter, because older releases recorded none.
     changes = reversed(record.history)
     for later_checksum, checksum in pairwise([record.checksum, *reversed(record.continues)]):
         if later_checksum[:ID_DIGITS] in states:

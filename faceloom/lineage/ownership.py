@@ -1,7 +1,12 @@
 """Decide whether a derivative belongs to the dataset that lists it, or to a dataset of which that is only a copy.
 
 A copy of a dataset has the same id and the same entries, and somebody else's dataset may have any entries at all. So
-what the derivative itself records about its source counts first.
+what the derivative itself records about its source counts first. For example, if ``talks`` is copied to ``backup``,
+both list the same repack, but it belongs to ``talks`` for as long as that exists and lists it.
+
+An entry of the kind ``second cut`` points to a build that reuses the dataset (``--reuse``). That build points back with
+an entry of the kind ``origin``, as a repack does with ``original``. An entry's *owner* is the dataset that wrote it. An
+entry with ``through`` points to something that was made from an origin of the dataset, and not from the dataset itself.
 """
 
 from collections.abc import Iterable
@@ -41,7 +46,8 @@ def find_other_owner(
 ) -> Path | None:
     """Return the dataset from which a derivative was really made, if ``root`` is only a copy of that. Otherwise None.
 
-    A dataset that no longer exists, or that has forgotten the derivative, leaves it to its copies.
+    The result is also None if that other dataset no longer exists, or no longer has an entry for the derivative. The
+    derivative then counts as belonging to ``root``.
 
     Args:
         entry: The entry that the dataset ``root`` has for the derivative.
@@ -50,7 +56,9 @@ def find_other_owner(
         named: The folders that the user has named, which may be opened wherever they are.
 
     Raises:
-        UnknownOwnerError: If that other dataset cannot be read, or has a URL that ``root`` may not make us open.
+        UnknownOwnerError: If that other dataset cannot be read, or if only the entry names it and it is in another
+            bucket or on another server than ``root``. Such a URL is not opened, because the entries of somebody else's
+            dataset must not make this machine contact a server.
     """
     states = list_state_ids(record)
     places = [str(resolve(source)) for source in sources]
@@ -67,7 +75,7 @@ def find_other_owner(
     if (own_place := str(resolve(root))) in places:
         return None
 
-    # A build's own export needs no entry.
+    # A build's own export belongs to the dataset beside it, even if that has no entry for it.
     build_dataset = resolve(path).parent / DATASET_FOLDER if resolve(path).name == EXPORT_FOLDER else None
     owner = entry.locate_owner(path) or (str(build_dataset) if build_dataset else None)
     unknown_places = []
@@ -91,7 +99,8 @@ def find_other_owner(
         except UNREADABLE:
             unknown_places.append(place)
 
-    # If the entry names its owner, the derivative's other sources do not matter.
+    # A place that could not be examined may hold the real owner. If the owner's place is known, only that place
+    # matters, and not those of the derivative's other sources.
     for place in unknown_places:
         if owner in (None, place):
             raise UnknownOwnerError(f"it was made from {place}, which may still exist")

@@ -61,8 +61,8 @@ def adopt_derivatives(root: Path) -> None:
     for dataset in (family := [resolve(root), *find_repacks(root)]):
         for repack, record in _find_own_repacks(dataset).items():
             with suppress(*UNREADABLE):
-                # If the repack is already linked to a dataset with this id, keep that link, so that a backup cannot
-                # take it over.
+                # If the repack is already linked to a dataset with this id, keep that link. `dataset` may be a backup
+                # of that one, and must not become the repack's original.
                 if DatasetRecord.load(dataset).id not in {
                     original.id for original in find_linked_datasets(repack, "original").values()
                 }:
@@ -141,7 +141,8 @@ def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -
                 use.parent,
                 run,
             )
-        # Store each dataset's lasting id too, because that also matches a backup from before the run.
+        # Store each dataset's lasting id too. A backup that was made before the run may never have had the state that
+        # the run used, but it has the same id.
         states = dict.fromkeys([*use.states, *(record.id for record in located_datasets.values())])
         uses.append(replace(use, states=tuple(states), folders=tuple(dict.fromkeys([*located_datasets, *use.folders]))))
 

@@ -148,7 +148,8 @@ def repack(
     if hold_out_people is not None and not out.name:
         raise UserError(f"the held-out set is written next to --out, so pass a folder inside {out}")
     selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
-    # Link earlier repacks to the dataset now, before an error about an existing `out` makes the user delete one.
+    # Add the missing links between the dataset, its earlier repacks and the runs on them. Do so before `out` is
+    # checked: if it is such a repack, the user may delete it after the error, and with it the only link to those runs.
     adopt_derivatives(dataset)
     record, layers = open_source(dataset, out)
     sample_table = SampleTable(dataset, record)
@@ -291,7 +292,8 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     """Load the record of a dataset that is to be copied to ``out``, and the records of its layers, complete or not.
 
     Raises:
-        UserError: If the dataset is missing or incomplete, or if ``out`` exists.
+        UserError: If the dataset is missing or incomplete, if its build is unfinished, if it has missed a takedown in
+            one of its originals, or if ``out`` exists.
     """
     dataset = location(dataset)
     out = location(out)

@@ -133,7 +133,9 @@ def remap_may_be(
 def _select_relevant_decisions(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
     """Return, in order, the active edits of people, and the drops and keeps of people that come before an active split.
 
-    The drops and keeps count even if they are undone, so that only an edit can make the table out of date.
+    Such drops and keeps are needed because the split may change which person they apply to. They are included even if
+    they have been undone. Otherwise undoing one would change the hash of this list, and make the table look out of
+    date.
     """
     edit_ids = list_active_people_edits(decisions)
     split_positions = (
@@ -152,7 +154,8 @@ def _select_relevant_decisions(decisions: Sequence[ReviewDecision]) -> list[Revi
 
 def _hash_decisions(decisions: Sequence[ReviewDecision]) -> bytes:
     """Return the hexadecimal SHA-256 of ``decisions``, or empty bytes if there are none."""
-    # Stored tables hold this hash. A person's places have no origin, and its null would make them all look outdated.
+    # Stored tables hold this hash, so it must not change. Omit the places' field `origin_s`, which is always null for a
+    # person. Including it would change every hash, and make all stored tables look out of date.
     omitted = {name: {"__all__": {"origin_s"}} for name in ("places", "others")}
     text = "".join(decision.model_dump_json(exclude=omitted) for decision in decisions)
     return hashlib.sha256(text.encode()).hexdigest().encode() if decisions else b""

@@ -176,7 +176,8 @@ class PeopleEditor:
         self.person[face_tracks] = new_person
         self.split_off[face_tracks] = True
         self.reviewed[face_tracks] = True
-        # A name from the manifest comes along only if it belongs to these face tracks alone, as after a wrong merge.
+        # The new person gets a name from the manifest only if the moved face tracks had it, and the people whom they
+        # leave do not. For example, if Bob was wrongly merged into Alice and is split off again, he gets his name back.
         names = self._collect_listed_names(face_tracks)
         for person in former_people:
             self._face_tracks.pop(person, None)

@@ -310,8 +310,9 @@ def _join_with_ledger(
                 ]
             else:
                 continue
-            # The row of an entry without samples keeps its name however many people it shows, so use that name only if
-            # this face track is alone.
+            # Take the person's name (`person_id`) from the face track's first sample. Without a sample, there is only
+            # the entry's row, which has the manifest's name even if the video shows several people. So that name is
+            # used only if this is the entry's only face track.
             naming_row = (
                 samples[0]
                 if samples

@@ -1,9 +1,10 @@
 """Keep people recognisable whose ids come from an earlier release, which clustered faces less strictly.
 
-When such a dataset grows or is reused, face tracks may leave the id under which the user knows them. The metadata of
-``people.parquet`` then lists them under that *former id*, so that a takedown of it still removes them. A person who
-consists of such face tracks keeps the id's name, and is chosen with it. A person whom a reviewer has dropped or named
-is not split.
+When such a dataset grows or is reused, its faces are clustered again, and one earlier person may become two. Only one
+of them keeps the id that the user knows, and the face tracks of the other have *left* that id. The metadata of
+``people.parquet`` then lists them under that *former id*, so that a takedown of it still removes them. A person whose
+face tracks have all left one id gets that id's name if they have none, and is chosen with that id. A person whom a
+reviewer has dropped or named is not split.
 """
 
 from collections import defaultdict
@@ -67,8 +68,8 @@ def mask_dropped_people(root: Path, people: pa.Table) -> pa.ChunkedArray:
 
 
 def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
-    """Return a newly clustered table with the face tracks that have left an id in its metadata, and with their names
-    restored.
+    """Return the newly clustered table ``people``, with metadata that lists for each former id the face tracks that
+    have left it. A person without a name gets that of a former id, if all their face tracks have left that id.
 
     Args:
         earlier: The rows from which the ids were inherited, with :data:`FORMER_IDS_COLUMN`.

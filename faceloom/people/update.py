@@ -85,6 +85,9 @@ def make_update(
 ) -> PeopleUpdate:
     """Compute the new table without writing it: cluster the faces if the table is out of date, and apply the reviewers'
     decisions.
+
+    ``record`` is the record of the dataset ``root``. The other arguments are those of
+    :func:`faceloom.people.step.find_people`.
     """
     previous = read_or_start_over(root, record, command)
     people = previous
@@ -164,8 +167,9 @@ def cluster_people_in_blocks(root: Path, blocks: Collection[int], before: pa.Tab
 def _drop_lost_face_tracks(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
     """Drop the face tracks whose manifest entries are no longer in the dataset, if it has been repaired.
 
-    The face tracks of a block that a repair emptied have by now passed their ids and the choice on to the entries that
-    returned.
+    A repair may empty a damaged block, whose videos a later run can add again. The table keeps the block's face tracks
+    until the next clustering, so that the videos that have returned by then inherit their person ids and the choice.
+    Call this after that clustering. The face tracks of replaced entries stay.
     """
     if not any(change.cause == "repair" for change in record.history):
         return people
@@ -251,8 +255,9 @@ def cluster_face_tracks(
     if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_FACE_TRACKS and len(
         known_person
     ) - num_known <= _MAX_NEW_FRACTION * num_known:
-        # Recheck the face tracks with doubts. The parts of a cluster must find each other again, or they would count as
-        # a crowd of lookalikes.
+        # Compare the people who had doubts again. The stored people are the parts into which the last run split its
+        # clusters (see below), and these parts have doubts about each other. Unless they are merged into one cluster
+        # again, they would count as lookalikes, and narrow each other's limits.
         clusters = cluster_incrementally(face_tracks.embeddings, is_good, constraints, limit, known_person, had_doubts)
     else:
         clusters = cluster_by_identity(face_tracks.embeddings, is_good, constraints, limit)

@@ -40,8 +40,9 @@ def find_earlier_sides(root: Path, out: Path, split: str) -> tuple[pa.Table, pa.
     ``out`` show.
 
     The repacks are needed because released versions stored no sides, and neither does a user who may only read the
-    dataset. A split of other footage does no harm, because it has other ids. An overwritten video, however, has the old
-    ids, perhaps for another face.
+    dataset. A neighbouring repack of unrelated footage does no harm, because none of its ids occur in ``root``. But ids
+    derive from the names of videos, so a video that was overwritten since the repack has the old ids, perhaps for
+    another face. Such ids get no side from the repack.
 
     Returns:
         Rows in the format of ``sides.parquet``, and separately the keys from overwritten videos that were on the

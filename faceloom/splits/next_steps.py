@@ -2,7 +2,8 @@
 
 Training may need layers of optical flow, face tokens and latents. ``preview`` and ``stand_in`` are the configurations
 of small models that train on a CPU. The setting ``model.scratch.preview`` marks the preview model, which needs neither
-flow nor face tokens. The *codec* makes the latents: ``vae`` is the real one, and ``pixels`` a substitute that makes
+flow nor face tokens. Its *verdict* is its run's conclusion on whether the dataset teaches lip motion, which needs
+enough held-out people. The *codec* makes the latents: ``vae`` is the real one, and ``pixels`` a substitute that makes
 thumbnails. ``leaves`` flattens nested settings into a mapping by dotted key, and ``format_set_options`` omits the
 settings that are None.
 """

@@ -124,7 +124,9 @@ def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> Flags:
     if not len(samples.rows):
         return is_shared
 
-    # Ids are derived from the names of videos, so two builds may give one to the different people of two namesakes.
+    # A namesake is a video that has the name of a held-out video, but other bytes. Person ids derive from the names of
+    # videos, so unrelated builds may give the same id to the different people in two such videos. Between unrelated
+    # builds, the ids that occur in a namesake are therefore ignored.
     files = _identify_files(samples.rows, held_out.rows)
     own_files = files[: len(samples.rows)]
     held_out_files = files[len(samples.rows) :]
@@ -136,7 +138,8 @@ def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> Flags:
             values = values.filter(pc.invert(pc.is_in(values, samples.rows[name].filter(is_namesake))))
         is_shared |= np.asarray(pc.is_in(samples.rows[name], values), bool)
 
-    # Within a build, the ids say which people of a video are held out. Otherwise the whole video is.
+    # If both sets come from one build whose faces were clustered, the ids above say which people of a video are held
+    # out. Otherwise, every sample from a file that has a held-out sample is marked.
     has_comparable_ids = samples.is_related(held_out) and has_people(samples.table.root)
     if not has_comparable_ids:
         is_shared |= np.asarray(pc.is_in(own_files, held_out_files), bool)
@@ -176,6 +179,7 @@ def _identify_files(rows: pa.Table, other_rows: pa.Table) -> pa.Array:
         table.select(["dataset", "source_key", "file_checksum"]) for table in (rows, other_rows)
     )
 
-    # A source's identity is its name and its checksum, which is that of a namesake if it has none.
+    # `identify_sources` joins each row's source name and checksum with "\0". A row without a checksum gets that of
+    # another row with the same name, if there is one.
     checksums = pc.list_element(pc.split_pattern(identify_sources(all_rows), "\0"), 1)
     return pc.if_else(pc.equal(checksums, ""), qualify_keys(all_rows), checksums)

@@ -1,7 +1,8 @@
 """How many people a training run needs for a verdict on whether its model uses an input, such as the drawn lips.
 
-The numbers come from ``python -m bench.learning --people``. Training applies them, and so do the commands that suggest
-training.
+The *verdict* is validation's conclusion on that question. It rests on a loss ratio that varies greatly from person to
+person (see ``training/validation/headcount.py``). The *preview* is the small model that trains on a CPU. The numbers
+come from ``python -m bench.learning --people``. Training applies them, and so do the commands that suggest training.
 """
 
 import math

@@ -69,7 +69,8 @@ def find_first_samples(root: Path, sample_ids: Iterable[str | None], max_people:
     positions: dict[str, int] = {}
     num_seen = 0
 
-    # Getting an id may take a request, so a batch exceeds what is certainly needed by an eighth at most.
+    # Each id from `sample_ids` may cost a request to the storage, so avoid reading more than necessary. A batch has one
+    # id per missing person, or an eighth of the number read so far if that is more.
     while len(positions) != max_people:
         num_missing = _MAX_LOOKUP_IDS if max_people is None else max_people - len(positions)
         batch_size = min(max(num_missing, num_seen // 8), _MAX_LOOKUP_IDS)

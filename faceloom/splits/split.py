@@ -129,7 +129,8 @@ def split_people(
     # There is only one person. Split by source, unless there is only one, or an earlier split has divided a source.
     footage = find_footage_groups(root, rows)
     sources = name_original_sources(rows).combine_chunks()
-    # A track has the id of its first sample, so samples need a prefix to get keys of their own.
+    # Here, the sides are stored per sample. A track has the id of its first sample, so the prefix keeps that sample's
+    # key apart from the track's.
     keys = hash_ids(pc.binary_join_element_wise("sample", rows["clip_id"].combine_chunks(), " "))
     was_held_out, was_trained = _look_up_earlier_sides(keys, earlier_rows, old_sides)
     old_sides = np.select([was_trained, was_held_out], [TRAINING_SIDE, HELD_OUT_SIDE], NO_SIDE)
@@ -217,8 +218,8 @@ def _split_groups(
     # A video that was overwritten, for example with a trimmed version, must not bring a trained face into the held-out
     # half.
     was_trained |= (np.bincount(group_of_key, np.asarray(pc.is_in(keys, uncertain_keys))) > 0) & ~was_held
-    # Keep the order of released versions, so that the same dataset and seed give the same split if nobody has a
-    # lookalike.
+    # Shuffle the groups, starting from the order of their first samples. Released versions do the same, so a dataset
+    # and a seed still give the split that they gave then, if nobody has a lookalike.
     order = pa.array(identities.group[identities.chosen]).unique().to_numpy()
     order = order[permutation(len(order), "hold out", seed)]
 

@@ -4,8 +4,8 @@ The candidates are the frames of the *census*, a sparse face detection. A *panel
 The table ``SEGMENTS`` lists each manifest entry's runs of consecutive frames, as :class:`SourceSegment`.
 
 A face track's row has its time span (``t0_s``, ``t1_s``) since the source's first frame, and its ``face`` as a box in
-fractions of the frame. The analysis uses the source's own timestamps instead, of which ``segment.probed.pts_s[0]`` is
-subtracted.
+fractions of the frame. The analysis uses the source's own timestamps instead, which need not start at 0. Subtracting
+the first one, ``segment.probed.pts_s[0]``, converts them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

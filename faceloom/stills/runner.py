@@ -57,8 +57,8 @@ _MIN_GAP_TO_DROPPED_S = 1.0
 """A frame that replaces a dropped still is at least this far from it, so that it does not show the same moment."""
 _MAX_OPEN_SOURCES = 4
 MIN_TASKS = 64
-"""People share a task only if that leaves this many tasks, and one for every two blocks, because a cluster's size suits
-its footage.
+"""Several people share a task only as far as that leaves at least this many tasks, and at least one task for every two
+blocks. A dataset with many blocks is usually built on a large cluster, which needs more tasks to stay busy.
 """
 MAX_PEOPLE_PER_TASK = 16
 """The maximum number of people who share a task."""
@@ -188,7 +188,8 @@ def _run_task(dataset: Path, config_json: str, finder: SourceFinder, jobs: Seque
 
 
 def _name_attempt() -> bytes:
-    """Return the Ray task id, or ``x`` outside a worker, as the token with which deaths are counted in a marker file.
+    """Return the Ray task id, or ``x`` outside a worker. Each attempt at an image adds this token to the image's marker
+    file, so the number of tokens that it finds there is the number of attempts that died.
 
     After a worker has died, Ray repeats its task under the same id. After a storage outage, which also leaves the
     marker behind, the task gets a new id, so that outages do not count as deaths.
@@ -352,8 +353,10 @@ class _StillsSearch:
     def _try_candidate(self, candidate: StillCandidate, existing_stills: Sequence[StillRow]) -> StillRow:
         """Decode and check one candidate, write its image if it passes, and record and return its row.
 
-        A marker file exists during the attempt, and counts the processes that have died on this image. If it is left
-        behind, it is removed with the unlisted files at the latest.
+        A marker file is written before the attempt and removed after it, so it stays if the process dies. When Ray
+        repeats the task, the marker tells how often that has happened, and the candidate is given up after
+        :data:`_MAX_DEATHS_PER_IMAGE` deaths. Markers that are left over are deleted at the end of the update, with the
+        images that the table does not name.
         """
         row = self._make_row(candidate)
         checker = _load_checker(self._config_json)

@@ -76,7 +76,9 @@ _SEARCHED_KEY = b"searched"
 _COMPARED_KEY = b"compared"
 """The metadata key for the stamps of the sets of stills that have already been checked for near-duplicates."""
 _FAILED_WITH_KEY = b"failed_with"
-"""The metadata key for the installation's id, if a row failed because of a defect. Another installation tries again."""
+"""The metadata key for a hash of the versions of Faceloom, Python and the libraries. It is stored only if a row failed
+because of a defect. If the hash differs in a later run, the bug may be fixed, so all failed rows are retried.
+"""
 _MIN_SAVE_INTERVAL_S = 60
 """The minimum time between two saves during a search."""
 _SAVE_GROWTH = 1.5
@@ -302,7 +304,8 @@ class _StillsUpdate:
     def _iter_valid_rows(self, current_face_tracks: pa.Table) -> Iterator[StillRow]:
         """Yield the stored rows whose face tracks still exist, with the face tracks' current ids.
 
-        If a source was curated again, its rows stay only if the file's bytes are the same.
+        If a source was curated again and its face tracks got new ids, their rows stay only if the file's bytes are the
+        same.
         """
         rows = remap_still_face_tracks(self._stored, self._planner.people, current_face_tracks)
 

@@ -38,8 +38,10 @@ def collect_identity_evidence(
 ) -> tuple[NDArray[np.bool_], ClusterConstraints]:
     """Return a mask of the good face tracks, and the constraints on which face tracks must or must not be the same person.
 
-    The constraints are the pairs of face tracks that are one person, the pairs that are not, and the corpus of each
-    named face track (or -1). Named face tracks of one corpus are different people, unless the first pairs join them.
+    In the constraints, ``same`` pairs the face tracks that have the same name, and the two versions of a face track
+    whose entry was processed again. ``apart`` pairs those that are seen at the same time. ``exclusive`` has the number
+    of the corpus for each named face track, and -1 for the others, so that different names within one corpus are never
+    merged.
     """
     rows = face_tracks.rows
     num_frames, height, turn, is_poster_or_mirror = (
@@ -54,7 +56,9 @@ def collect_identity_evidence(
     for start in range(0, len(apart_pairs), _CHUNK_PAIRS):
         a, b = face_tracks.embeddings[apart_pairs[start : start + _CHUNK_PAIRS].T].astype(np.float32)
         is_double[start : start + _CHUNK_PAIRS] = np.linalg.norm(a - b, axis=1) <= _DOUBLE_LIMIT_FRACTION * limit
-    # Somebody who sits still may be mistaken for a poster, so the faces must also agree.
+    # A pair is a person and their own image if one face was rejected as a poster or a mirror image (the column
+    # ``aside``), and the two are also a double. That flag alone would not do, because another person who sits still may
+    # be mistaken for a poster.
     is_own_image = is_double & is_poster_or_mirror[apart_pairs].any(axis=1)
     # Any other double remains a separate person. Its smaller face must not be good, or it would attract half of the
     # person's face tracks.

@@ -25,7 +25,7 @@ _NUM_LARGEST_TARGETS = 64
 _MIN_CLUSTERS_FOR_TASKS = 20_000
 """From this number of clusters on, the trees are searched in parallel tasks."""
 _SHARED_FROM = 250_000
-"""For each such number of queries, one more task shares the cells of a tree."""
+"""The cells of a tree are searched by one task, plus one more for every this many queries."""
 _MAX_TASKS_PER_TREE = 8
 """The maximum number of tasks that share one tree. Each builds the whole tree, so more would gain little."""
 NO_PAIRS = np.zeros((0, 2), np.int64)

@@ -1,8 +1,9 @@
 """Cluster face embeddings by an approximate average linkage that scales to large datasets.
 
 The distance limit is raised in steps. Each step divides the clusters into small *cells* with a new tree of k-means over
-their means, and merges the clusters within each cell that are close enough. So a thousand nearly equal face tracks soon
-become one point, and do not hide the next video of their person.
+their means, and merges the clusters within each cell that are close enough. Merging the closest clusters first matters
+because a thousand nearly equal face tracks from one video would fill a cell by themselves. Once they are a single
+cluster, it can share a cell with the same person's face tracks from other videos.
 
 A cell has at most :data:`CELL` clusters, so a search among no more than that is exact. Two *constraints* bar a merge:
 clusters are *apart* if they are seen at the same time, and *exclusive* if the user has named them differently.
@@ -88,7 +89,8 @@ def _merge_into_largest(clusters: FaceTrackClusters, candidates: Ints, limit: fl
     """Compare the largest clusters with all ``candidates`` near them, merge the close ones, and return the clusters
     that remain.
 
-    This is needed because a frequent person's videos may fill many cells, while their cluster is in only one.
+    A frequent person may have one large cluster and many small ones, which are spread over many cells. Each tree puts
+    the large cluster into only one cell, so the trees alone would miss most of these merges.
     """
     largest = np.sort(candidates[np.argsort(-clusters.sizes[candidates], kind="stable")[:_NUM_LARGEST_CLUSTERS]])
 

@@ -18,7 +18,9 @@ same person in profile.
 _CROWD_RADIUS_FRACTION = 0.72
 """The limit is this fraction of the distance within which a cluster has :data:`_NUM_STRANGERS` others."""
 _CROWD_EXPONENT = 16
-"""The narrowest permitted limit shrinks like this root of the number of people."""
+"""Among ``n`` people, a limit is never narrowed by more than the factor
+``(_NUM_STRANGERS / n) ** (1 / _CROWD_EXPONENT)``.
+"""
 
 
 def compute_narrow_limits(clusters: FaceTrackClusters, is_good: NDArray[np.bool_], limit: float) -> Floats32:
@@ -43,7 +45,8 @@ def compute_narrow_limits(clusters: FaceTrackClusters, is_good: NDArray[np.bool_
         crowd_radii = clusters.find_nearest(
             multi_face_track_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION
         )[1][:, -1]
-        # Keep a lower bound, because among few people a crowd is more often one person in several guises.
+        # Keep a lower bound. In a dataset with few people, the clusters near a face are more likely other views of the
+        # same person than lookalikes, and should not narrow the limit much.
         limits[multi_face_track_people] = np.clip(
             _CROWD_RADIUS_FRACTION * crowd_radii,
             max_limit * (_NUM_STRANGERS / len(people)) ** (1 / _CROWD_EXPONENT),

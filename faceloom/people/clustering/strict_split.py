@@ -4,8 +4,9 @@ A *piece* is a set of a cluster's face tracks that must stay together, because t
 one person before. Pieces are merged only if their *clear* (unambiguous) face tracks are within the narrow limit from
 :mod:`faceloom.people.clustering.lookalikes`.
 
-The largest parts of a cluster (up to :data:`_MAX_NAMED_PARTS`) remain doubts of all its other face tracks. So a
-takedown finds as much of such a person as it would without the split.
+Each resulting *part* becomes a person. Every face track lists the other parts of its cluster among its doubts, as far
+as they belong to the :data:`_MAX_NAMED_PARTS` largest. A takedown follows doubts, so for such a person it finds as many
+face tracks as it would without the split.
 """
 
 from itertools import pairwise
