@@ -48,10 +48,10 @@ class RunStart:
 def resolve_loss_weight(job: Job) -> WeightConfig:
     """Return the job's loss weighting.
 
-    A resumed run that began with the variant ``norm`` keeps it, if ``face`` comes only from a packaged configuration.
-    Otherwise a changed default would count as a changed setting, and the run could not resume. The variants differ in
-    how optical flow weights the loss: ``norm`` uses the whole frame, and ``face`` only the face, by default with
-    larger weights.
+    This is the configured weighting, with one exception. If a resumed run began with the variant ``norm``, and ``face``
+    now comes only from a packaged configuration, the run keeps ``norm``. The changed default would otherwise count as a
+    changed setting, and the run could not resume. The variants differ in how optical flow weights the loss: ``norm``
+    uses the whole frame, and ``face`` only the face, by default with larger weights.
     """
     # `model_fields_set` has only the settings that the user has set, and not those from a packaged configuration.
     weight = job.config.weight
@@ -123,12 +123,14 @@ def _iter_stage_ends(stages: Sequence[SettingsTree], changes: Sequence[SettingsT
     """Yield the steps at which the stages end, and those at which a stage had ended when it was extended.
 
     Args:
-        changes: The changes in the run's record. Their lines have the same form in all releases.
+        changes: The changes in the run's record. Each has the run's ``step`` when it was made, and under ``changed``
+            lines such as ``stages.NAME.steps: 100 → 200``, which all versions of Faceloom write alike.
     """
     first_step = 0
     for stage in stages:
         for change in changes:
-            # The stage had ended if its former number of steps is the number that it had taken by then.
+            # A stage had ended if it had taken all its former steps when it was changed. For a stage that began at step
+            # 50, `steps: 100 → 200` thus marks a former end only if the change was made at step 150.
             line_start = f"stages.{stage['name']}.steps: {change['step'] - first_step} → "
             if any(line.startswith(line_start) for line in change["changed"]):
                 yield change["step"]

@@ -50,9 +50,9 @@ def describe_data(
     """
     num_samples = 0
     for table in map(SampleTable, data):
-        # A run lists all that training skips in the datasets that it covers, as one string of space-separated sample
-        # ids per block. These are subtracted from all stored samples. Without such a list, `count()` already omits the
-        # skipped samples.
+        # `skipped` maps a dataset's checksum to the samples that training skips in it, as one string of space-separated
+        # ids per block. Such an entry is complete, so it is subtracted from all stored samples. For a dataset without
+        # one, `count()` already omits the samples that the dataset itself leaves out.
         skipped_by_block = (skipped or {}).get(table.record.checksum)
         num_samples += (
             table.count("stored") - len(" ".join(skipped_by_block.values()).split())
@@ -85,7 +85,10 @@ def describe_data(
 
 
 def describe_people(job: Job, split: RunSplit | None, skipped: LeftOutSamples) -> str | None:
-    """Return the note that the run would print if it has too few people for a verdict, and otherwise None."""
+    """Return the note that the run would print about its number of people, or None if it would print none.
+
+    There is a note if the people are too few for a verdict, or if their number is only an estimate.
+    """
     job = replace(job, held_out=job.data[split.dataset]) if split else job
     headcount = count_run_people(job, skipped.data, skipped.held_out, split.by if split else None)
     return headcount.describe(split.share if split else None) if headcount else None

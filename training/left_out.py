@@ -1,14 +1,15 @@
 """Determine which samples a training run excludes.
 
 A dataset leaves out some of its stored samples, such as those that a reviewer dropped. A run saves this list in its
-``run.json`` when it begins, so that a later review does not change a run that is under way. The list also has the
-samples whose footage is held out, or is supplied or was dropped by another of the run's datasets.
+``run.json`` when it begins, so that a later review does not change a run that is under way. The run also adds to the
+list the samples whose footage is in its validation data, those that duplicate footage which it reads from another of
+its datasets, and those whose footage a reviewer has dropped in another of its datasets.
 
 Samples are listed by the checksum of their dataset, and then by the number of their block.
 
 A dataset's checksum changes when it grows by further blocks or has a takedown, so a saved list may be filed under an
-earlier checksum. :func:`find_earlier` returns that one, or None if the list has the current checksum or does not belong
-to the dataset. A run keeps reading only the blocks that existed when it began.
+earlier checksum. :func:`find_earlier` returns that earlier checksum, or None if the list has the current checksum or
+does not belong to the dataset. A run keeps reading only the blocks that existed when it began.
 """
 
 from collections.abc import Iterator, Sequence
@@ -105,7 +106,10 @@ class LeftOutSamples:
 
 
 def _iter_shared_samples(data: Sequence[Path], held_out: Path | None) -> Iterator[tuple[SampleTable, pa.Table, str]]:
-    """Yield a training dataset, samples of it that other datasets of the run rule out, and the reason as a phrase."""
+    """Yield the samples that training must skip because their footage is also in another dataset of the run.
+
+    Each item has a training dataset's table, the rows of such samples in it, and the reason as a phrase.
+    """
     if held_out is not None:
         for samples in _iter_held_out_samples(data, held_out):
             yield samples.table, samples.rows, f"whose footage is in the held-out set {held_out}"
@@ -123,8 +127,10 @@ def _iter_held_out_samples(data: Sequence[Path], held_out: Path) -> Iterator[Sam
     origin = held_out_record.config.get("repacked_from", {})
     held_out_samples = None
     for root in data:
-        # A dataset that is on both sides is divided by the run's lists. The halves of one repack share no footage, and
-        # may be too large to compare at every start.
+        # Two cases need no comparison. If the validation dataset is this very dataset, the run has split it, and its
+        # lists already separate the two sides. And `faceloom shards repack --hold-out-people` writes two datasets, NAME
+        # and NAME-held-out, with the same `repacked_from`. These halves share no footage, and may be too large to
+        # compare at every start.
         record = DatasetRecord.load(root)
         has_same_split = "hold_out_people" in origin and record.config.get("repacked_from") == origin
         is_other_half = has_same_split and held_out.name == root.name + HELD_OUT_SUFFIX

@@ -89,7 +89,8 @@ class RunSetup:
         self.launcher = job.launcher or detect_launcher(world.world)
 
         # Rank 0 decides for all which samples are left out, because a reviewer may drop a sample while the ranks start.
-        # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
+        # `split.drawn` lists the samples on each side, and is set only if the split was just made. A resumed run reads
+        # these lists from its `run.json` instead.
         new_split = split.drawn if split else None
         self.left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job, new_split))
 
@@ -110,7 +111,9 @@ class RunSetup:
         """The SigLIP models that made the data's face tokens, with notes on any mismatch."""
 
         self.headcount = run_on_rank_zero(world, self._count_people)
-        """How many people the run has, or None if it cannot give a verdict whatever their number."""
+        """How many people the run trains and validates on, which decides whether validation gives a verdict. It is None
+        without held-out data, for the warp model, and if the datasets' tables cannot be read.
+        """
 
         run_on_rank_zero(world, self._check_start_has_not_seen_held_out)
 
@@ -140,6 +143,7 @@ class RunSetup:
         if has_steps_left:
             if self.world.rank == 0:
                 yield from list_lineage_notes(job.out, job.data, job.held_out)
+            # The warp model gets no verdict even with held-out data, so the advice would be useless.
             if job.held_out is None and not config.model.scratch.warp:
                 yield _NO_VALIDATION_NOTE
             if self.headcount and (note := self.headcount.describe(self.split.share if self.split else None)):
@@ -183,7 +187,8 @@ class RunSetup:
         )
         data = TrainingData(self.job.data, recipe, self.left_out.data)
 
-        # The plan has two ways of shuffling, and a resumed run must keep the one with which it began.
+        # The data plan has two ways of shuffling, and a resumed run must keep the one with which it began. This call
+        # switches to the other way if that reproduces the digest in the run's record.
         data.plan.adopt_window_mode(self._resumed_digest)
         return data
 
@@ -240,7 +245,9 @@ class RunSetup:
         }
 
     def _count_people(self) -> Headcount | None:
-        """Count the run's people. Return None if their tables cannot be read, because training does not need them."""
+        """Count the run's people with :func:`count_run_people`. If the datasets' tables cannot be read, log a warning
+        and return None, because only the verdict needs the count.
+        """
         split_unit = self.split.by if self.split else None
         try:
             return count_run_people(self.job, self.left_out.data, self.left_out.held_out, split_unit)

@@ -98,7 +98,9 @@ class StageValidator:
         release_memory(self._setup.world.device)
         self._metrics.log_validation(position.step, values)
 
-        # The run may read fewer people than the tables list, because of damage or of footage that was added later.
+        # For a verdict, `samples.indices` has one sample per person. Check their number again, because the run may read
+        # fewer people than the datasets' tables list: it skips damaged shards, and footage that was added after it
+        # began.
         has_people = self._has_verdict and Headcount(None, len(samples.indices)).is_enough
 
         # Judge the use of the inputs only once the stage has had enough steps to teach it.
@@ -132,7 +134,10 @@ class StageValidator:
         return _HeldOutSamples(validation, indices, other_people)
 
     def _choose_samples(self, root: Path, held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
-        """Choose the samples for the ratios, and map the index of each to a sample of another person, if it has one."""
+        """Choose the samples for the ``uses_*`` ratios: one per person if the run gives a verdict, else the first ones.
+
+        Return their indices, and a map from each index to that of a sample of another person, if there is one.
+        """
         config = self._setup.config.validation
         indices = [*range(min(config.samples, len(held_out)))]
         if self._has_verdict:

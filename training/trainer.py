@@ -115,6 +115,7 @@ def _explain_full_gpu() -> Iterator[None]:
 
 def _train_in_group(job: Job, world: World) -> bool:
     """Check the job and run it, once the ranks are connected. Return whether the run is complete."""
+    # Only `ray_launch.py` sets a job's launcher. Other launchers are detected later, from the environment.
     is_on_ray = job.launcher is not None
     with ExitStack() as cleanup:
         state_writer = RunStateWriter(job.out, is_leader=world.is_rank_zero)

@@ -29,8 +29,9 @@ def open_datasets(
     # tokens was added.
     ignored_layers = [TOKENS_LAYER] if config.face_tokens != "siglip" else []
 
-    # A dataset takes fixed lists of skipped samples in the form of a resumed loader's state. With `leave_out`, it skips
-    # not only dropped samples, but also worse copies of the same footage and people who were not chosen.
+    # `ShardedDataset` accepts fixed lists of samples to skip only inside `resuming`, the state of a resumed loader.
+    # Without such lists, it skips the samples that a reviewer dropped. `leave_out` then adds duplicates of which a
+    # better copy exists, and people who were not selected.
     resume_state = None if left_out is None else {skipped.LEFT_OUT_KEY: left_out}
     open_dataset = partial(ShardedDataset, fields=fields, ignore=ignored_layers, leave_out=True, resuming=resume_state)
     if not any(map(is_remote, folders)):

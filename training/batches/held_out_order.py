@@ -21,8 +21,8 @@ class ShuffledHeldOut(HeldOut):
     @cached_property
     def _order(self) -> list[int]:
         """The index in the unshuffled dataset for each shuffled index."""
-        # The two constants are the permutation's seed. They are those with which a repack (a copy of a dataset) is
-        # shuffled with the seed 0.
+        # The two constants are the permutation's seed. `faceloom shards repack --shuffle 0`, which makes a shuffled
+        # copy of a dataset, uses the same ones.
         return list(map(int, permutation(len(self), "repack", 0)))
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> PreparedBatch:

@@ -97,6 +97,8 @@ def check_disk_space(
         remedy = "free some space"
         is_checking_rank = world.is_rank_zero
         next_bytes = remaining_sizes[0]
+        # A stage that was extended after it had finished keeps the checkpoint of its former end. The estimate of the
+        # peak does not include that checkpoint, so its size must not be subtracted either.
         former_ends = checkpoints.stage_ends.difference(accumulate(stage.steps for stage in config.stages))
         peak_bytes = _count_peak_bytes(config, checkpoint_bytes) - (
             _count_saved_bytes(folder, former_ends) if is_checking_rank else 0

@@ -30,8 +30,8 @@ def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBa
     the reference is read from the dataset without noise.
     """
     cached_batches: dict[str, PreparedBatch] = {}
-    # Latents that are not shrunk still lie in the loader's buffers, and a reference that is encoded during training may
-    # differ each time.
+    # Latents that are not shrunk still lie in the loader's buffers, which it could not reuse while they were cached. A
+    # reference that is encoded during training may differ each time.
     can_cache = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
     def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "PreparedBatch":

@@ -61,13 +61,15 @@ class FailureWatch:
         """
         if self._is_on_ray:
             return
-        # Only the nodes on which a rank has failed count the restart, and only rank 0 has read the previous failure.
+        # Exchange what each rank knows about a restart. torchrun raises the restart count only on the nodes on which a
+        # rank has failed, and only rank 0 has read the previous attempt's failure from the run's folder.
         is_restart = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0") != "0"
         answers: list[Any] = [None] * self._world.world
         dist.all_gather_object(answers, (is_restart, identify_launcher(), self._state_writer.previous_failure))
         restart_flags, launchers, previous_failures = zip(*answers, strict=True)
         if previous := previous_failures[0]:
-            # After the failure of an earlier command, the user may have mended the cause.
+            # Fail again at once if another attempt cannot help, but only if the same torchrun process has restarted the
+            # ranks. If the user has started a new command, they may have mended the cause.
             if previous.exit_code != RETRY_EXIT_CODE and any(restart_flags) and previous.launcher in launchers:
                 raise previous.make_error(previous.message)
             self._previous_signature = previous.signature
@@ -104,7 +106,8 @@ class FailureWatch:
         failure = self._judge(first_failure)
         self._record(failure)
 
-        # Many errors are raised on all ranks alike.
+        # Many errors are raised on all ranks alike. This rank then keeps its own exception, with a note if `_judge` has
+        # found that it repeats the previous attempt's.
         if first_failure.message == own_failure.message:
             if failure != first_failure:
                 error.add_note(_REPEAT_NOTE)
@@ -117,7 +120,11 @@ class FailureWatch:
         return self._lifeline.report(failure) if self._lifeline else failure
 
     def _judge(self, failure: RankFailure) -> RankFailure:
-        """Return the failure with the exit code that follows from its circumstances."""
+        """Return the failure with its final exit code.
+
+        A rank that is lost after a stop signal gets that signal's code, 128 plus its number. A failure that would be
+        retried gets the code 1 and a note if the previous attempt had the same kind of failure at the same step.
+        """
         if failure.kind == LOST and Stop.received:  # Launchers kill the ranks that are slow to obey a signal.
             return replace(failure, exit_code=128 + Stop.received)
         if failure.exit_code == RETRY_EXIT_CODE and failure.signature == self._previous_signature:

@@ -42,9 +42,10 @@ class Meeting:
 def meet_ranks(store: Store, rank: int, num_ranks: int, master_host: str, timeout_s: float) -> Meeting:
     """Post this rank's greeting to the store, and wait for those of all ranks of the same attempt.
 
-    A rank may arrive before rank 0 has begun the new attempt, and then sees the previous one. It cannot mistake that for
-    its own, because rank 0 greets last: either the previous attempt lacks the greeting of rank 0, or this rank's place
-    in it is already taken.
+    A rank may arrive before rank 0 has begun the new attempt, and then sees the previous one. It cannot mistake that
+    for its own, because rank 0 greets only after all others have. If the previous attempt has rank 0's greeting, it
+    thus also has one under this rank's key, and this rank does not join it. If it lacks rank 0's greeting, it is
+    incomplete, and this rank keeps waiting. Either way, the rank joins the new attempt once rank 0 begins it.
 
     Raises:
         UserError: If ranks are still missing after the timeout. The message names the first 20.
@@ -58,7 +59,8 @@ def meet_ranks(store: Store, rank: int, num_ranks: int, master_host: str, timeou
 
     joined_attempt = None
     while True:
-        # A rank 0 of an earlier release counts no attempts, and greets at once with the prefix of the first.
+        # If rank 0 has an older Faceloom, it leaves the count at 0, and greets at once under the first attempt's
+        # prefix.
         num_attempts = store.add(_ATTEMPTS_KEY, 0)
         attempt = max(num_attempts - 1, 0)
         attempt_store = PrefixStore(f"faceloom/{attempt}", store)
@@ -102,7 +104,7 @@ def _read_meeting(attempt_store: Store, keys: list[str]) -> Meeting:
     outdated_hosts = {rank: text for rank, text in enumerate(greetings) if not text.endswith(_VERSION_CHECK_SUFFIX)}
 
     # On the master's own machine, its name may mean loopback, so take the address from any rank that knows a real one.
-    # Ranks of earlier releases post none.
+    # Ranks with an older Faceloom post no address.
     address_keys = [f"master/{rank}" for rank in range(len(keys))]
     addresses = attempt_store.multi_get(address_keys) if attempt_store.check(address_keys) else []
     return Meeting(attempt_store, outdated_hosts, next((address.decode() for address in addresses if address), None))

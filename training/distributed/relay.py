@@ -91,6 +91,7 @@ class _PostingHandler(QueueHandler):
         if record.levelno >= logging.WARNING or record.name.partition(".")[0] == "faceloom":
             fields = {"name": record.name, "levelno": record.levelno, "levelname": record.levelname}
             fields |= {"msg": record.msg.rstrip(), "rank": self._rank}
+            # A record that is marked `JSON_ONLY` goes to the run's log, but is not printed. Pass that mark on.
             _post("log", fields if is_for_people(record) else fields | JSON_ONLY)
 
 

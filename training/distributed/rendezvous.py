@@ -50,7 +50,9 @@ def enter_rank_environment(network_variables: Mapping[str, str]) -> Iterator[int
         os.environ.setdefault(name, value)
 
     context = ray.train.get_context()
-    # The port of rank 0 stays bound, so that only a server that asks for its number, as the store does, can get it.
+    # Each rank binds a free port, and that of rank 0 becomes the port of the rendezvous store. It stays bound, so that
+    # the system does not hand it to another program that asks for any free port. With SO_REUSEADDR, the store can still
+    # bind it by its number.
     with socket.socket() as reservation:
         reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reservation.bind(("", 0))

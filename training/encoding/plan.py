@@ -183,10 +183,11 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
 def as_begun(config: EncodeConfig, tree: Mapping[str, Any]) -> EncodeConfig:
     """Return ``config`` with the settings that a layer keeps from the run that began it.
 
-    Layers that an earlier version made with the packaged configuration ``skyreels_a1`` have the layout
-    ``contiguous49``, and those made with ``lora`` have the landmark mode ``self`` or ``animate``. A layer keeps that
-    layout, the modes ``self``, ``first`` and ``animate``, and the float32 that is chosen for an old GPU, unless the
-    user has set other values.
+    Three recorded values replace the configured ones, unless the user has set those: the layout ``contiguous49``, the
+    landmark modes ``self``, ``first`` and ``animate``, and the float32 that is chosen for an old GPU.
+
+    The first two let a layer be resumed although a packaged configuration has changed. In earlier versions,
+    ``skyreels_a1`` had the layout ``contiguous49``, and ``lora`` had the mode ``self`` or ``animate``.
 
     Args:
         tree: The configuration in the layer's record.

@@ -1,6 +1,6 @@
 """Show the progress of a training run: as a live bar on a terminal, and otherwise as occasional plain lines.
 
-What is shown is also logged, for the run's log.
+What is shown is also logged, for the run's log. ``JSON_ONLY`` keeps the logger from printing it a second time.
 """
 
 import logging

@@ -69,7 +69,9 @@ def resolve_run_split(job: Job) -> RunSplit | None:
         else (parent_record[LEFT_OUT_KEY]["data"], parent_record[LEFT_OUT_KEY]["held_out"])
     )
 
-    # Earlier repacks beside the run's folder are searched for the sides that people had. Nothing is written there.
+    # People stay on the side that they had in an earlier split with this fraction. `split_in_place` also looks for such
+    # splits among the datasets next to the folder that it is given, so a rehearsal, whose folder lies inside the run's,
+    # passes the run's. Nothing is written there.
     new_split = split_in_place(
         job.data[dataset_index or 0], job.data, job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
     )

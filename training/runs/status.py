@@ -45,8 +45,8 @@ def read_status(run: Path) -> dict[str, Any]:
     latest_reports = {kind: report for report in _read_reports(run) for kind in ("loss", "held_out") if kind in report}
     report = latest_reports.get("loss", {})
 
-    # Sum the steps of the stages. At the current stage, the sum is the step at which it ends, which gives its time
-    # left.
+    # `steps` is the step at which the loop's stage ends, and finally the run's total. The time left in the current
+    # stage is its remaining steps times the latest report's seconds per step.
     steps = 0
     left_s = None
     for stage in record["config"]["stages"]:

@@ -162,8 +162,9 @@ def _find_model_towers(init: str, data_tower: TowerIdentity) -> tuple[Sequence[T
     """Return the SigLIP models with which the model ``init`` was trained, and whether that is certain.
 
     There are none for ``scratch``, a model that is not found, a plain CogVideoX, and an export that was trained on
-    other face tokens. If any other model does not record them, the paper's SigLIP is assumed, or those in its folder if
-    the paper's differs from ``data_tower``. That counts as certain only for the release.
+    other face tokens. An export that records them gives them with certainty. For the release, and an older export that
+    does not, the paper's SigLIP is assumed. If that is not ``data_tower`` and the model has readable ``siglip*``
+    folders, those are assumed instead. An assumption counts as certain only for the release.
     """
     transformer = None if init == "scratch" else find_part(init, "transformer")
     if transformer is None:

@@ -1,6 +1,6 @@
 """Decide whether a run has enough people for a verdict on what its model has learned.
 
-The verdict rests on a loss ratio that varies greatly from person to person.
+The verdict rests on the ``uses_*`` ratios, which vary greatly from person to person.
 """
 
 from dataclasses import dataclass

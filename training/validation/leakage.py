@@ -115,6 +115,8 @@ def refuse_learned_validation_footage(record: Mapping[str, Any], data: Sequence[
 
 def _shares_footage(val_set: _SampleSet, train_sets: Sequence[_SampleSet]) -> bool:
     """Return whether a validation set has a source video or a duplicate in common with a training set."""
+    # The three tests look for shared source videos (the second count), for equal track ids within one build, and for
+    # tracks whose signatures show copied footage (the first result).
     return bool(
         _count_shared_people_and_sources(val_set, train_sets)[1]
         or any(
@@ -127,7 +129,10 @@ def _shares_footage(val_set: _SampleSet, train_sets: Sequence[_SampleSet]) -> bo
 
 
 def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
-    """Yield a note for each problem that :func:`_iter_comparisons` shows, and None for a comparison that found nothing."""
+    """Yield notes on what the validation data shares with the training data of this run and of each earlier run.
+
+    A comparison that finds nothing yields None. Training data that cannot be found gets a note of its own.
+    """
     for parent, val_set, train_sets in _iter_comparisons(uses, roots, held_out):
         train_label = f"the data of the earlier run {parent}" if parent else "the training data"
         yield _describe_overlap(
@@ -160,8 +165,9 @@ def _iter_comparisons(
     val_set = _load_used_tracks(val_use, search_paths) or _load_dataset_tracks(held_out)
     current_uses = [use for use in uses if use.is_training and not use.parent]
 
-    # If one dataset was split into training and validation samples, the split has already reported its own overlap.
-    # `states[0]` is a dataset's state when the run began, so equal values mean the same dataset.
+    # `split_uses` are the training halves of the dataset that also supplies the validation samples. They are not
+    # compared, because the split has already reported its own overlap. `states[0]` is a dataset's state when the run
+    # began, so equal values mean the same dataset.
     split_uses = [
         use for use in current_uses if use.states[0] == val_use.states[0] and _get_shared_fraction(use, val_use) == 0
     ]
@@ -175,8 +181,8 @@ def _iter_comparisons(
         and (train_half := _load_used_tracks(split_uses[0], search_paths))
         and _count_shared_people_and_sources(val_set, [train_half])[0]
     ):
-        # The user already knows that both halves show the same person. Report an earlier run only if it may have
-        # trained on the validation samples themselves.
+        # The two halves share a person (the first count), which the split has already told the user. Report an earlier
+        # run only if it may have trained on the validation samples themselves.
         earlier_uses = [use for use in earlier_uses if _get_shared_fraction(use, val_use) != 0]
 
     train_uses = [use for use in (*current_uses, *earlier_uses) if use not in split_uses]

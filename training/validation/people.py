@@ -14,8 +14,9 @@ def count_run_people(
     Args:
         training_skipped: The samples that training skips.
         held_out_skipped: The samples that validation skips.
-        split_unit: What the run has split its dataset by, if it has split one. Anything but ``people`` means that the
-            dataset shows one person.
+        split_unit: What the run has split its dataset by, if it has split one. This is ``people``, unless the dataset
+            shows only one person and was therefore split by videos or time spans. No held-out person then counts,
+            because training sees the same one.
 
     Returns:
         None if no number of people would give a verdict: without held-out data, and for the demo's warp model.

@@ -31,6 +31,9 @@ def make_panels(
         clip_index: The held-out sample that supplies the reference.
         driver_index: The sample whose motion the landmarks show. Its caption is ``truth`` if it is the same sample, and
             ``driver`` otherwise.
+        landmarks: What the model was given: uint8 drawings ``[1, T, H, W, 3]``, or scaled latents ``[1, F, 16, h, w]``.
+        latents: The generated video's scaled latents, ``[1, F, 16, h, w]``.
+        scale: The factor by which the codec's latents were multiplied.
     """
     driver_frames = held_out.frames(driver_index)
     landmark_frames = (

@@ -46,7 +46,9 @@ def make_soft_box_mask(top: int, bottom: int, left: int, right: int) -> Tensor:
 _FACE_MASK = make_soft_box_mask(0, 63, 0, 47)
 _MOUTH_MASK = make_soft_box_mask(30, 60, 8, 39)
 _OUTPUT_SCALE = torch.stack([_FACE_MASK, 2 * _FACE_MASK, _MOUTH_MASK, _MOUTH_MASK])
-"""The factors for the four output channels, ``[4, *VIEW_SIZE]``. They set where each channel may act, and its unit."""
+"""The factors for the four output channels, ``[4, *VIEW_SIZE]``. They confine the flow (x and y) to the face and the
+two covers to the mouth, and double the vertical flow.
+"""
 
 
 def pack_views(views: Tensor) -> Tensor:
@@ -64,7 +66,8 @@ def unpack_views(latents: Tensor) -> Tensor:
 class PreviewModel(nn.Module):
     """A small regression model with the interface of ``PortraitModel``.
 
-    Its noise schedule leaves only noise, which it ignores. The transformer sees one frame at a time, with the
+    It is trained with so large a ``snr_shift`` that the noisy latents are practically pure noise at every timestep. It
+    therefore ignores them, and predicts the frames directly. The transformer sees one frame at a time, with the
     portrait's drawing in place of the noisy latents. The face projector ``face`` is not used.
 
     ``PortraitModel`` is the large diffusion model. Sharing its interface lets the same code train and export both. That
