@@ -63,7 +63,8 @@ class WindowLinks:
             previous_latents = self._before[step]
             weight = torch.linspace(0, 1, shared_stop + 1)[1:-1]
         elif 3 * self._steps < 10 * step < 8 * self._steps:
-            # The release fades from latents that are one step ahead, and copies the first of them unchanged.
+            # The release blends with the latents that the previous window had after the next step, instead of this one.
+            # Its weights start at 0, so latent 1 is copied from the previous window.
             previous_latents = self._before[step + 1]
             weight = torch.linspace(0, 1, shared_stop)[:-1]
         else:

@@ -84,8 +84,9 @@ def windows(frames: int, layout: Layout, overlap: int, is_sample: bool = False) 
 
     lead = 1 if layout == "ref1+48" else 0
     frames_per_window = FRAMES - lead
-    # A held-out sample that fits into one window has a lead of 0, so the reference overwrites its frame 0. A sample has
-    # more than 49 frames if the model's frame rate is higher than the dataset's.
+    # A held-out sample that fits into one window has a lead of 0, so the reference overwrites its frame 0. If the
+    # model's frame rate is higher than the dataset's, a resampled sample can have more than 49 frames, and is then
+    # split like any other video.
     if lead and is_sample and frames <= FRAMES:
         return [Window(0, frames, 0, 0, 1)]
 

@@ -123,8 +123,8 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
         result, truth = crop_to_same_shape(result, result_face, truth, truth_face)
     pixel_measures, mae_curve = _compare_pixels(result, truth)
 
-    # ``METRICS`` lists the metrics that are reported. For the ground truth, it has no single axes and no relative
-    # poses.
+    # ``METRICS`` lists the metrics that are reported. Filtering by it drops the single axes, such as ``truth_yaw_deg``,
+    # and the ``truth_relative_*`` poses.
     face_measures = {name: measure for name, measure in face_comparison.measures.items() if name in METRICS}
     return VideoComparison(face_measures | pixel_measures, face_comparison.curves | {"truth_mae": mae_curve})
 

@@ -17,7 +17,9 @@ _MIN_VIDEOS = 4
 eyes or the head are judged only if they move in this many driving videos.
 """
 _FOLLOWING_CORRELATION = 0.6
+"""From this mean correlation with the driver's on, the lips or the eyes follow the driving video."""
 _IGNORING_CORRELATION = 0.3
+"""Below this mean correlation they do not follow it. Between the two thresholds, they partly do."""
 _MIN_LIP_AMPLITUDE = 0.25
 """Lips that open by less than this fraction of the driver's opening only partly follow, however well they correlate."""
 _MIN_EYE_GAP_RANGE = 0.1
@@ -27,19 +29,22 @@ _MIN_EYE_AMPLITUDE = 0.05
 that drift may correlate by chance.
 """
 _FOLLOWING_HEAD_ERROR = 0.5
+"""The head follows the driving video if its rotation error is at most this fraction of the still error."""
 _IGNORING_HEAD_ERROR = 0.9
-"""This and the previous threshold are fractions of the still error."""
+"""From this fraction of the still error on, the head does not follow. Between the two thresholds, it partly does."""
 _MIN_STILL_ERROR_DEG = 2.0
+"""A driving head counts as turning if its still error is at least this large."""
 _MAX_IDENTITY_DISTANCE = 0.6
 """dlib's own threshold for two faces of one person."""
 _MIN_LAGGING_FRACTION = 0.75
+"""A lag is reported only if this fraction of the results whose lips follow have an offset in the same direction."""
 
 _Finding = tuple[str | None, str]
 """A verdict, or None if too few videos support one, and the figures behind it."""
 
 
 def conclude(reports: Sequence[VideoReport], num_people: int | None = None) -> str | None:
-    """Return the conclusion, or None if no result was compared with a driving video.
+    """Return the conclusion, or None if no result has an ``expression`` score against a driving video.
 
     Args:
         num_people: The number of people in the portraits, if it is known.
@@ -114,7 +119,10 @@ def _judge_head(reports: Sequence[VideoReport]) -> _Finding:
 
 
 def _judge_identity(reports: Sequence[VideoReport]) -> _Finding:
-    """Judge the identity by the fraction of the videos in which dlib recognises the portrait's person."""
+    """Judge the identity by counting the videos in which dlib does not recognise the portrait's person.
+
+    The identity counts as kept only if there is no such video.
+    """
     measures = (report.measures.get("identity_distance") for report in reports)
     distances = [measure.value for measure in measures if measure is not None and measure.value is not None]
     if not distances:
@@ -126,9 +134,12 @@ def _judge_identity(reports: Sequence[VideoReport]) -> _Finding:
 
 
 def _describe_lag(reports: Sequence[VideoReport]) -> str:
-    """Return a clause if most results lag or lead their driving videos, which the metrics forgive, and otherwise ``""``."""
-    # An offset says how many frames later the driving video was read, so a result that lags has a negative one. A result
-    # that ignores its driver has an arbitrary offset.
+    """Return a clause if the results consistently lag or lead their driving videos, and otherwise ``""``.
+
+    The metrics forgive such an offset. Only results whose lips follow count, and they must be at least half of all.
+    """
+    # An offset says how many frames later the driving video was read, so a result that lags has a negative one. A
+    # result that ignores its driver has an arbitrary offset, so it is skipped.
     offsets = [
         measure.offset or 0
         for report in reports
@@ -170,7 +181,11 @@ def _measure_range(curve: np.ndarray) -> float:
 
 
 def _regress(report: VideoReport, curve: str) -> tuple[float, float]:
-    """Return the correlation and the slope of a result's curve against the driver's. Both are 0 if either is flat."""
+    """Return the correlation and the slope of a result's curve against the driver's.
+
+    The slope is how far the result moves per unit of the driver's motion. Both values are 0 if either curve is flat, or
+    if fewer than :data:`MIN_FRAMES` frames have a value in both.
+    """
     curves = np.stack([report.curves[curve], report.curves[f"driver_{curve}"]])
     result, driver = curves[:, np.isfinite(curves).all(axis=0)]
     if len(result) < MIN_FRAMES or not np.ptp(result) * np.ptp(driver):

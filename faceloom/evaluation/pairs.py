@@ -67,8 +67,8 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
         for path, option, suffixes in inputs
     ]
 
-    # Expect a result for every name that has both a portrait and a driving video, or that is in the only folder of the
-    # two.
+    # Expect a result for every name that is in both the folder of portraits and that of driving videos. If only one of
+    # the two is a folder with files, expect a result for every name in it.
     input_name_sets = [set(listing) for listing in listings[:2] if listing]
     missing_names = (
         sorted((input_name_sets[0] & input_name_sets[-1]) - result_paths.keys())

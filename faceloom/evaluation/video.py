@@ -175,7 +175,8 @@ class Measurer:
 
         frame_indices = _sample_frames(face.found[: len(result)], self._config.similarity_frames)
         reference_face = self._faces.track(of_frames(reference[None], 1))
-        # Use the more thorough search only as a fallback, so that it does not change the scores of other portraits.
+        # ``find_portrait`` searches more thoroughly than the tracker. It is only a fallback, so that it does not change
+        # the scores of portraits whose face the tracker finds.
         if not reference_face.found[0]:
             reference_face, _ = self._faces.find_portrait(reference)
 

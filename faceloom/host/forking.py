@@ -1,8 +1,9 @@
 """Fork this process where that is safe, and set up a child process so that it lives no longer than its parent.
 
 A fork inherits its parent's imports, which take seconds. It also inherits the state of threads that no longer exist,
-and shares the positions in open files. So only Faceloom's own command is forked, on Linux, and only as long as the
-user's code has set nothing up in it, and no GPU is in use.
+and shares the positions in open files. So a process is forked only if it runs Faceloom's own command on Linux, and has
+not used a GPU. The command may import a user's plug-in, such as a measure (*foreign* code). If that sets up state which
+a fork would share or lose, later forks are ruled out, and :func:`can_fork` returns False.
 """
 
 import ast
@@ -25,7 +26,9 @@ _MALLOPT_PARAMETERS = {"MALLOC_TRIM_THRESHOLD_": -1, "MALLOC_MMAP_THRESHOLD_": -
 _OPENBLAS_SETTERS = ("scipy_openblas_set_num_threads64_", "scipy_openblas_set_num_threads", "openblas_set_num_threads")
 """The names of one function in the builds of OpenBLAS that come with NumPy, with SciPy, and with the system."""
 _GPU_DEVICES = (" /dev/nvidia", " /dev/dxg", " /dev/kfd")
-"""The files that CUDA and ROCm keep open. Neither works in a fork of a process that has used it."""
+"""The device files that CUDA and ROCm keep open. Neither library works in a fork of a process that has used it. The
+leading space matches the start of the path in a name from :func:`_list_threads_and_files`.
+"""
 _DECLARING_CALLS = {"Limit", "Field", "Path"}
 """The calls that a user's class declares its settings with. They have the same result in every process."""
 
@@ -33,7 +36,7 @@ _can_fork = False
 
 
 def allow_forks() -> None:
-    """Declare that this process runs nothing but Faceloom's command."""
+    """Allow forks on Linux. Call this only in a process that runs Faceloom's command, and not a user's program."""
     global _can_fork
     _can_fork = not MACOS and Path("/proc/self/task").is_dir()
 
@@ -60,8 +63,9 @@ def watch_foreign_code() -> Iterator[None]:
 def check_foreign_files(paths: Iterable[Path]) -> None:
     """Rule out forks if one of the user's Python files calls anything while it is imported.
 
-    A new process runs the file again, but a fork does not. It would lack a random seed and settings of the thread, such
-    as ``torch.set_grad_enabled``, and would share a scratch file or a generator with the other workers.
+    A new process would make these calls again when it imports the file, but a fork does not. A fork would thus lack a
+    random seed or a per-thread setting such as ``torch.set_grad_enabled``, and would share a scratch file or a
+    generator with the other workers. The files are only parsed, and the calls in :data:`_DECLARING_CALLS` do not count.
     """
     global _can_fork
     try:
@@ -91,9 +95,10 @@ def _list_threads_and_files() -> set[str]:
 def fork(main: Callable[[], None], variables: dict[str, str]) -> int:
     """Run ``main`` in a fork that resembles a new process with these environment variables, and return its id.
 
-    Call this in a new thread. OpenMP keeps a pool for each thread that has used it, and would wait for that pool forever.
+    Call this in a new thread. OpenMP keeps a pool of workers for each thread that has used it. These workers do not
+    exist in a fork, so a fork of such a thread would wait for them forever.
     """
-    # End OpenCV's pool, whose threads the fork would wait for.
+    # Setting one thread ends OpenCV's pool, whose threads the fork would otherwise wait for.
     cv2 = sys.modules.get("cv2")
     num_cv2_threads = cv2.getNumThreads() if cv2 else 0
     if cv2:
@@ -133,7 +138,8 @@ def _apply_variables(variables: dict[str, str]) -> None:
     if not (threads_text := variables.get("OMP_NUM_THREADS")):
         return
 
-    # The number of threads may change the last bits of a result.
+    # Give torch and each loaded OpenBLAS the number of threads that a new process would have, because it may change the
+    # last bits of a result.
     if torch := sys.modules.get("torch"):
         torch.set_num_threads(int(threads_text))
     mappings = Path("/proc/self/maps").read_text("utf-8", "surrogateescape").splitlines()
@@ -165,7 +171,8 @@ def die_with_parent(lifeline: int) -> None:
         os.read(lifeline, 1)
         os.killpg(0, signal.SIGKILL)
 
-    # On Linux, this covers a parent that has died before now.
+    # The read returns once the parent's end is closed. macOS relies on this thread alone. Linux needs it only if the
+    # parent died before the signal above was set up.
     threading.Thread(target=kill_group_at_end, name="lifeline", daemon=True).start()
 
 

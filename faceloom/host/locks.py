@@ -20,7 +20,8 @@ def lock(descriptor: int, *, shared: bool = False) -> None:
 def claim_temporary_path(descriptor: int, file: Path) -> Path:
     """Acquire the lock on ``descriptor``, and return a temporary path at which to write ``file``.
 
-    If locks are unsupported, each caller gets a unique path instead.
+    The path is the same for every caller, which is safe because only the holder of the lock writes to it. If locks are
+    unsupported, each caller gets a unique path instead.
     """
     try:
         lock(descriptor)

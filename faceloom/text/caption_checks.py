@@ -79,7 +79,10 @@ def find_caption_problem(text: str, video_s: float, *, is_declared: bool = False
 
 
 def _recognise_other_text(text: str, line: str) -> str | None:
-    """Return what shows that a text, which is also passed as a single line, is not a caption, or None."""
+    """Return why a text seems to be a transcript, an annotation or an upload's description, or None if it does not.
+
+    ``text`` has its line breaks, and ``line`` is the same text as a single line.
+    """
     if len(_TIMED_LINE.findall(text)) > 1:
         return "it contains timestamps, like a transcript or a list of chapters"
     if _is_annotation(text):
@@ -126,6 +129,8 @@ def _is_annotation(text: str) -> bool:
 
 def find_quotations(line: str) -> list[str]:
     """Return the spoken words in a caption, which stand in quotes, after "says:", or in a field such as ``[SPEECH]:``."""
+    # Remove "says:" where a quotation follows it. The pattern would otherwise take the whole rest of the line as
+    # speech.
     quotations = _QUOTED_SPEECH.findall(re.sub(r"(?:says|saying|说|說)\W ?(?=[\"'“„«「<\u2018])", " ", line))
     return quotations + _SPEECH_FIELD.findall(line)
 

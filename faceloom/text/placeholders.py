@@ -47,6 +47,8 @@ def split_text_by_video(text: str, videos: int) -> list[str]:
     The n-th placeholder stands for the n-th video and, as in Data-Juicer, a chunk describes the videos in it. Without
     placeholders, each video gets one chunk, or the whole text if there is only one chunk.
 
+    For example, ``<video> A dog. <video> A cat.`` gives ``A dog.`` and ``A cat.`` for two videos.
+
     Args:
         videos: The number of videos.
 

@@ -43,8 +43,8 @@ def resolve_raw_settings(node: Any, annotation: Any = None) -> Any:
         return node
     leaf_types = list(_iter_leaf_types(annotation))
     if isinstance(node, RawSetting):
-        # The settings of a measure have the type Any at this point. Keep words such as "no" as text there, because
-        # Pydantic still reads them as booleans where it needs one.
+        # The settings of a measure (a plug-in) have the type Any here, because its own class validates them only later.
+        # Keep words such as "no" as text there. Pydantic still reads them as booleans where it needs one.
         is_text = [leaf_type for leaf_type in leaf_types if leaf_type not in (type(None), ...)] == [str] or (
             annotation is Any and node.text.lower() in _BOOLEAN_WORDS
         )

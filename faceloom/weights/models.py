@@ -77,7 +77,9 @@ class ModelFile:
     tensors_sha256: str | None = None
     """The hash that the tensors of ``port`` must have for it to replace this file."""
     fingerprint_sha256: str | None = None
-    """The hash of a file with the same weights that earlier releases used. Stored results know the model by it."""
+    """The hash of another file with the same weights, which earlier versions of Faceloom used. :func:`sha256_of`
+    returns it instead of ``sha256``, so that the results which they stored stay valid.
+    """
 
 
 @dataclass(frozen=True)
@@ -484,7 +486,8 @@ def _download_offers(offers: Mapping[ModelFile, _Offer]) -> dict[ModelFile, str]
             target.parent.mkdir(parents=True, exist_ok=True)
             file.replace(target)
             if not locate(model.name).usable:
-                (cache / model.file).unlink(missing_ok=True)  # A damaged file would hide its port.
+                # `locate` tries a port only if the model's own file is missing, so remove a damaged copy of that.
+                (cache / model.file).unlink(missing_ok=True)
     return failures
 
 

@@ -27,8 +27,8 @@ def open_session(file: Path) -> "InferenceSession":
 def read_network(file: AnyPath, wanted_by: str) -> "cv2.dnn.Net":
     """Load an ONNX model that the user has supplied.
 
-    This uses OpenCV, because ONNX Runtime demands a value for every listed input, and the quantised SFace lists weights
-    that nothing uses.
+    This uses OpenCV, because ONNX Runtime demands a value for every listed input, and the quantised file of SFace, a
+    face recognition model, lists unused weights among its inputs.
 
     Args:
         wanted_by: What needs the model, such as a config key, for the error message.

@@ -26,7 +26,7 @@ class WeightsKind(NamedTuple):
 
     Attributes:
         suffix: The extension of the weight files.
-        measures: The names of the measures that load them.
+        measures: The names of the measures (the plug-ins that score windows) that load the weights.
     """
 
     suffix: str
@@ -101,7 +101,8 @@ class WeightsConfig(Section):
     def hash_refits(self, *names: str) -> list[str]:
         """Return the SHA-256 of each of the named weights whose version is not 1, for a cache key of the stored analysis.
 
-        Version 1 adds nothing, so that old keys stay valid.
+        Callers add these hashes to the key, so that results are computed again with refitted weights. Version 1 adds
+        nothing, so that old keys stay valid.
         """
         return [file_sha256(self.locate(name)) for name in names if getattr(self, name) != 1]
 

@@ -98,8 +98,9 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
 
     sample_flags = [is_sample_file(row.portrait) and is_sample_file(row.driving) for row in rows]
     # Evaluation samples from a held-out dataset, which are recognised by their paths, get the timing of training: the
-    # portrait takes the place of driving frame 0 instead of preceding it (see `faceloom.animation.windows`). A batch that
-    # has begun has recorded settings, and keeps its timing, so that its evaluation scores are not a mix of two.
+    # portrait takes the place of driving frame 0 instead of preceding it (see `faceloom.animation.windows`). A new
+    # batch records `timed_as_samples` if it has any such pair. A batch that has begun follows its recorded settings
+    # instead, so that its evaluation scores do not mix both timings.
     if (read_settings(folder) or {"timed_as_samples": any(sample_flags)}).get("timed_as_samples"):
         output_settings["timed_as_samples"] = True
         rows = [replace(row, is_sample=is_sample) for row, is_sample in zip(rows, sample_flags, strict=True)]
@@ -145,7 +146,7 @@ def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[st
     )
     load_settings = output_settings["load"]
     for name in ("offload", "tiling"):
-        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first release can be
+        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first version can be
         # resumed.
         if load_settings[name] in ("auto", False):
             load_settings[name] = False
@@ -155,7 +156,9 @@ def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[st
         config.fps is not None
         and config.fps > find_checkpoint(checkpoint, config.load.siglip_model, adapter).trained_on.fps
     ):
-        # Faceloom's first release generated these frames with the model, so its videos differ.
+        # Frames above the model's rate are interpolated, whereas Faceloom's first version generated them with the
+        # model. This entry makes the settings differ from that version's, so that a batch which it began is refused
+        # instead of ending up with videos of both kinds.
         output_settings["interpolated"] = True
     if adapter:
         load_settings["adapter"] = checkpoint_digest(Path(local_model(adapter)))

@@ -76,16 +76,17 @@ def write_inputs(
     try:
         cache = shared_cache() if is_remote(dataset) else None
 
-        # Read the samples that training would read (``leave_out``). With ``skipped``, pose as the resumed run, so that
-        # the reader has exactly the samples with which that run's validation began.
+        # Read the samples that training would read (``leave_out``). The reader accepts a fixed list of samples to skip
+        # only inside ``resuming``, the state of a resumed run. With ``skipped`` there, it has exactly the samples with
+        # which that run's validation began.
         reader_state = None if skipped is None else {LEFT_OUT_KEY: skipped}
         samples = ShardedDataset(
             dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=reader_state
         )
         index_by_id = {samples.key(index): index for index in range(len(samples))}
 
-        # A resumed reader ignores later reviews, so remove the samples that have been dropped or replaced since. These
-        # are the ones outside the scope ``not_dropped``.
+        # Such a reader ignores the decisions that reviewers have made since the run began, so remove the samples that
+        # are dropped or replaced by now. ``read_left_out("not_dropped")`` lists these.
         dropped_ids = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
         candidate_indices = {
             sample_id: index_by_id[sample_id]

@@ -51,7 +51,7 @@ def measure(candidate: Candidate, max_seconds: float) -> Row:
         ]
         row |= compare(*views)
 
-        # Append each file's checksum to its state, as a fourth word.
+        # Append each file's checksum to its state, which then reads `SIZE MTIME_NS MAX_SECONDS CHECKSUM`.
         for side, path in zip(SIDES, candidate, strict=True):
             row[f"{side}_state"] += f" {read_version_and_checksum(str(path))[1]}"
         return row | {f"{side}_boxes": _boxes(video_view) for side, video_view in zip(SIDES, views, strict=True)}

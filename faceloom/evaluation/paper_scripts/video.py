@@ -188,8 +188,8 @@ def _measure_expression(result: Path, driving: Path, detector: Scrfd) -> Measure
             video_points.append(face.points)
         points_per_video.append(np.stack(video_points))
 
-    # `video_points` now belongs to the driving video. If that is too short, so few frames are reported that the measure
-    # has no value.
+    # `video_points` now belongs to the driving video. If it has fewer than `MIN_FRAMES` frames, report no more than
+    # that number, so that `Measure` discards the value.
     return Measure(
         legacy.expression(*points_per_video),
         num_frames if len(video_points) >= MIN_FRAMES else min(num_frames, len(video_points)),

@@ -3,10 +3,10 @@
 Advice is any line of output that starts with ``note:``, ``try:``, ``see:`` or ``next:``. The last three are followed by
 a command, and are formed only here.
 
-The same option may suit one command and not another.
-So a message that recommends a packaged config, or options for another command, uses a :class:`Suggestion`, which always
-names its command. ``tests/cli/test_advice.py`` runs each of them. Suggestions that depend on the contents of a
-dataset are chosen in ``faceloom/splits/next_steps.py``.
+An option such as ``--config lora`` may suit one command and not another. So a message that recommends a packaged
+config, or options for another command, uses a :class:`Suggestion`, which always names its command.
+``tests/cli/test_advice.py`` runs each of them. Suggestions that depend on the contents of a dataset are chosen in
+``faceloom/splits/next_steps.py``.
 """
 
 from collections.abc import Iterable, Iterator

@@ -55,5 +55,6 @@ class ProgressThrottle:
             return False
         self._shown_s = self._counted_s
 
-        # Skip the first count of a loop that follows other work, because that loop may finish at once.
+        # Skip a loop's first count if the previous call was a second or more ago. The time has then probably gone into
+        # other work, and this loop may still finish at once.
         return done > 1 or self._counted_s - previous_count_s < 1
