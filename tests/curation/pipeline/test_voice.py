@@ -29,6 +29,7 @@ from faceloom.video.errors import UnpairedError
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
+from tests.curation.datasets import record_of
 from tests.exports.numbered_footage import dataset_of, export
 from tests.lean import load_lean
 from tests.videos import add_audio, add_video
@@ -205,6 +206,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     assert alone.outcome == Rejected("audio_only", 1, 0)
     (tmp_path / "ledger").mkdir()
     write_fragment(tmp_path, 0, [kept, mute, alone], "run")
+    record_of(3).save(tmp_path)
     unused, raised = describe_audio_issues(tmp_path)
     assert f"b was read without its audio file: {short} lasts 1.0 s, but the video lasts 4.5 s" in unused
     assert f"most of all in a ({hearing.gain_db:.0f} dB)" in raised
