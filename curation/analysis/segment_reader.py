@@ -3,7 +3,10 @@
 ``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
 numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
 ``former_inputs`` are the inputs under which an earlier release stored the result. Such a result is used only without
-the footage.
+the footage. ``store.adopt`` copies such a result to the present inputs, so that ``get`` finds it.
+
+*Sightings* are the raw results of tracking one face, such as its landmarks and pose in each frame, before any threshold
+is applied. Their *rigid points* are the points of the face that no expression moves.
 """
 
 import math
@@ -208,8 +211,8 @@ class SegmentReader:
         def locate_panel(face: Box, others: Sequence[Box], content: Region) -> tuple[Region, float]:
             """Return the panel around ``face``, and the evidence for an inset there (see :data:`PanelLocator`).
 
-            With ``overlays.find``, the panel is narrowed to what the camera filmed, without filler or the surroundings
-            of an inset.
+            With ``overlays.find``, the panel is narrowed to what the camera filmed, without the surroundings of an
+            inset, or the blurred image that pads a video to another aspect ratio.
             """
 
             def find() -> tuple[Region, float]:
@@ -218,13 +221,16 @@ class SegmentReader:
                     panel = find_camera_region(edges, face, panel, content)
                 return panel, edges.support(face, panel)
 
+            # "own picture" marks results that were narrowed to the camera's image, and "no walls" those in which the
+            # lines of a patterned wall, such as blinds, were not taken for seams.
             camera_region_key = ["own picture", 2] if config.overlays.find else []
             place = [frames_key, face, others, content, *camera_region_key]
             return self.store.get(PANELS_TABLE, [*place, "no walls"], find, former_inputs=place)
 
         frames_key = hash_inputs([times_s, self._size])
 
-        # Two census settings stay out of the key: ``fps`` is implied by the times, and ``rest`` only affects tracking.
+        # Two census settings stay out of the key: ``fps`` is implied by the times. ``rest`` only affects tracking,
+        # where it skips face detection while a face stays in place.
         inputs: list[object] = [
             frames_key,
             get_census_model_key(self._config),
@@ -234,7 +240,7 @@ class SegmentReader:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
         # ``inputs[2]`` holds the census settings. An earlier release stored its census under their plain values,
-        # without the retired keys that ``store_section`` adds.
+        # without the settings that no longer exist, which ``store_section`` adds as constants.
         former_inputs = [*inputs[:2], config.census.model_dump(mode="json", exclude={"fps", "rest"}), *inputs[3:]]
         return self.store.get(CENSUS_TABLE, inputs, scan, is_usable, former_inputs), locate_panel
 

@@ -84,8 +84,8 @@ class Inventory:
     """
 
     def list_files_under(self, name: str) -> list[str]:
-        """Return the sorted paths of the listed files in the folder ``name``, or ``[name]`` if it is itself a listed
-        file.
+        """Return the sorted paths of the listed files in the top-level folder ``name``, or ``[name]`` if it is a listed
+        top-level file.
         """
         return list(self._files_by_top_name.get(name, ()))
 

@@ -131,8 +131,8 @@ class ReferenceChecker:
     def _licence_groups(self) -> dict[str, int]:
         """A number for each sample's licence, by id. Samples with the most common licence are omitted.
 
-        It is empty unless the licences must be checked, because an input list may have corrected one since a reference
-        was chosen.
+        It is filled only if a reference may have another licence than its clip, as after a correction of the input
+        list. Otherwise it is empty.
         """
         # A reference can have another licence than its clip in two cases. The dataset may have changed since it was
         # first complete, which its `history` records. Or the export has an earlier revision, which chose references

@@ -1,7 +1,11 @@
-"""Find and read the columns of a user's table that say which footage a row means, besides its name.
+"""Find and read the columns of a user's table that narrow down which footage a row describes.
 
-These are the video's dataset, folder or person, and a time span. Times have the headings and notations of a list of
-videos. A *heading* is the name of a column, and :func:`plain` folds its case and removes its punctuation.
+Each row refers to its footage by a *name*: a cell with a video's path or source key, or the id of a sample or segment.
+``matching.py`` matches those. This module reads the row's *context*: the dataset, folder or person, which tell videos
+with equal names apart, and a time span within the video.
+
+Time columns are recognised and parsed as in a user's list of videos (:mod:`faceloom.ingest.lists`). A *heading* is the
+title of a column, and :func:`plain` folds its case and removes its punctuation.
 """
 
 import math
@@ -62,7 +66,9 @@ _SUBDIVISION_WORDS = ("shot", "scene", "segment", "chunk", "part", "track", "lan
 _SUBDIVISION_HEADINGS = {
     word + ending for word in _SUBDIVISION_WORDS for ending in ("", "id", "index", "idx", "number")
 }
-"""The normalised headings that may pick out some of the footage with one name, but mean nothing to a dataset."""
+"""The normalised headings of columns that may select a part of a video, such as ``shot_id``. Their values follow the
+user's own numbering and cannot be matched, so :meth:`ContextColumns.list_unused` only reports these columns.
+"""
 _FPS_HEADINGS = ("fps", "framerate")
 # The ledger's own names for the start and the end, which a table has if it was made from a query.
 _PART_BY_LEDGER_HEADING = {"t0": "start", "t0s": "start", "t1": "end", "t1s": "end"}
@@ -78,7 +84,7 @@ def _format_unit_advice(parts: Collection[str]) -> str:
 
 
 class ContextColumns:
-    """The columns of one table that narrow what its names mean.
+    """The columns of one table that give each row's dataset, folder, person and time span.
 
     Args:
         headings: The headings of the table, except those of captions.
@@ -130,7 +136,7 @@ class ContextColumns:
         """Return the headings of the other columns that might say which footage a row means.
 
         Args:
-            matched_headings: The headings of the columns whose names were matched.
+            matched_headings: The headings of the columns by whose cells the rows' videos or samples were found.
         """
         return [
             heading
