@@ -114,7 +114,7 @@ def first_verdict(checkout: Path, arguments: list[str]) -> Start:
     """Run ``faceloom`` of ``checkout`` until it shows a verdict."""
     screen, terminal = pty.openpty()
     with tempfile.TemporaryDirectory() as folder, os.fdopen(screen, "rb", buffering=0) as output:
-        environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+        environment = os.environ | {"RAY_ADDRESS": "local"}
         environment |= {"PYTHONPATH": str(checkout), "RAY_TMPDIR": folder, "TERM": "xterm", "COLUMNS": "120"}
         command = [sys.executable, "-P", "-m", "faceloom", *arguments, "--out", "out"]
         begun = time.monotonic()

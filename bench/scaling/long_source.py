@@ -96,7 +96,8 @@ def start(source: Path, out: Path, *more: str) -> psutil.Popen:
     settings = [word for setting in SETTINGS for word in ("--set", setting)]
     with out.with_suffix(".log").open("a") as log:
         command = [sys.executable, "-m", "faceloom", "build", str(source), "--out", str(out), *settings, *more]
-        return psutil.Popen(command, stdout=log, stderr=subprocess.STDOUT)
+        # Its workers are recognised by the titles that Ray gives them.
+        return psutil.Popen([*command, "--address", "local"], stdout=log, stderr=subprocess.STDOUT)
 
 
 def committed_share(out: Path) -> float:

@@ -9,6 +9,7 @@ shared object store. ``worker_mib`` is the largest of Ray's workers, which compu
 import argparse
 import hashlib
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -78,7 +79,8 @@ def _make_sample(clip: Clip) -> dict[str, object]:
 def _measure_command(*arguments: str) -> dict[str, float]:
     """Run a command of Faceloom, and return the time and the peak memory of its processes."""
     started = time.monotonic()
-    driver = psutil.Popen([sys.executable, "-m", "faceloom", *arguments], stdout=subprocess.DEVNULL)
+    environment = os.environ | {"RAY_ADDRESS": "local"}  # Workers are recognised by the titles that Ray gives them.
+    driver = psutil.Popen([sys.executable, "-m", "faceloom", *arguments], stdout=subprocess.DEVNULL, env=environment)
     cpu_s: dict[int, float] = {}
     peak_mib = {"driver_mib": 0.0, "worker_mib": 0.0}
     while driver.poll() is None:

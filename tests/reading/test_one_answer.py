@@ -209,7 +209,7 @@ def test_all_readers_agree_after_any_history(start, tmp_path_factory, history):
     assert set(changes.left_out) == set(keys["stored"]) - set(keys["training"])
     page = ReviewState(root, None)
     shown = zip(
-        page.clips.samples["clip_id"].to_pylist(), page.get_all_captions().to_pylist(), page.status, strict=True
+        page.samples.spans["clip_id"].to_pylist(), page.get_all_captions().to_pylist(), page.status, strict=True
     )
     assert [each[:2] for each in shown if each[2] in (NEW, KEPT)] == [
         (key, text or CAPTION) for key, text, _ in training

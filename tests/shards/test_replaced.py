@@ -104,7 +104,7 @@ def test_drops_and_names_hold_but_captions_and_keeps_do_not(root):
     decide(root, "keep", "talk.mp4", 0)
     decide(root, "drop", "talk.mp4", 6)
     state, (first, second) = ReviewState(grow(root), None), ids(NEW_TALK)
-    assert state.clips.samples["clip_id"].to_pylist() == ids(*NOW)
+    assert state.samples.spans["clip_id"].to_pylist() == ids(*NOW)
     assert (dropped(root), state.status[1], state.verdicts.captions, len(state.people.ids)) == ({second}, NEW, {}, 4)
     assert not any(faceloom.open(root).samples(["caption"])["caption"].to_pylist())
     decide(root, "caption", "talk.mp4", sample=first, text="new")
