@@ -75,9 +75,11 @@ def calls() -> list[tuple[str, str, ast.Call]]:
 def test_no_code_of_the_project_runs_text_or_loads_a_pickle():
     keywords = {"torch.load": ("weights_only", True), "np.load": ("allow_pickle", False)}
     running = {"eval", "exec", "compile", "pickle.load", "pickle.loads", "os.system", "yaml.load"}
-    # The one exception: a measure that the user names is run, and travels from the driver to the workers.
+    # A measure that the user names is run. It travels to the workers as a pickle, as do the calls of a small job.
     assert sorted((file, called) for file, called, _ in calls() if called in running) == [
-        ("curation/measure/loading/code.py", called) for called in ("compile", "exec", "pickle.loads")
+        *(("curation/measure/loading/code.py", called) for called in ("compile", "exec", "pickle.loads")),
+        ("faceloom/runtime/local_executor.py", "pickle.loads"),
+        ("faceloom/runtime/local_worker.py", "pickle.loads"),
     ]
     for file, called, node in calls():
         given = {keyword.arg: getattr(keyword.value, "value", None) for keyword in node.keywords}

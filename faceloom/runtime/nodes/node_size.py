@@ -63,10 +63,10 @@ def has_resource_override() -> bool:
 
 
 def describe_local_resources() -> dict[str, float]:
-    """Return the CPUs, and the bytes of memory for workers, that a new Ray node would have. This does not import Ray."""
+    """Return the CPUs and the bytes of memory that a new Ray node would have. This does not import Ray."""
     import psutil
 
     memory = psutil.virtual_memory()
     limit_bytes = machine.memory_bytes()
-    worker_bytes, _ = divide_node_memory(limit_bytes if limit_bytes < memory.total else memory.available)
-    return {"CPU": float(machine.cores()), "memory": float(worker_bytes)}
+    worker_bytes, store_bytes = divide_node_memory(limit_bytes if limit_bytes < memory.total else memory.available)
+    return {"CPU": float(machine.cores()), "memory": float(worker_bytes), "object_store_memory": float(store_bytes)}
