@@ -6,7 +6,7 @@ import sys
 
 _READING_COMMANDS = {"status", "verify", "people", "explain"}
 """The commands that run no code of the user."""
-_QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "build", "encode"}
+_QUICK_COMMANDS = {*_READING_COMMANDS, "what-if", "audit", "build", "encode"}
 """The commands that often finish soon after their imports. They save much of their time by skipping PyArrow's needless
 import of pandas, and the garbage collections during imports and at exit.
 """

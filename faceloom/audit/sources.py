@@ -5,6 +5,8 @@ The module also provides the notes that the audit page shows in place of a missi
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -21,6 +23,8 @@ from faceloom.video.playlists.names import split_fps_suffix
 
 WITHHELD_NOTE = "samples of this video were removed, perhaps by a takedown"
 """The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down."""
+_shared_readers: ContextVar[tuple[SubprocessPool[Any, Any], int] | None] = ContextVar("readers", default=None)
+"""The pool of :func:`share_readers`, and how many of its processes may run."""
 
 
 def explain_unreadable(path: str, label: str = "the source file") -> str:
@@ -42,15 +46,11 @@ def get_container_path(path: str) -> str:
     return str(location(path).parent) if split_fps_suffix(path) else path
 
 
-class ReaderProcessPool(SubprocessPool[Any, Any]):
-    """A pool of up to ``count`` processes that several calls of :func:`read_in_subprocesses` can share.
-
-    Sharing saves time, because starting a process takes seconds.
-    """
-
-    def __init__(self, count: int) -> None:
-        super().__init__(partial(_run_task, set()))
-        self.count = count
+@contextmanager
+def share_readers(num_processes: int) -> Iterator[None]:
+    """Let all calls of :func:`read_in_subprocesses` in the block use the same processes, whose start takes seconds."""
+    with closing(SubprocessPool(partial(_run_task, set()))) as pool, _shared_readers.set((pool, num_processes)):
+        yield
 
 
 def read_in_subprocesses[ItemT, ResultT](
@@ -58,23 +58,29 @@ def read_in_subprocesses[ItemT, ResultT](
     items: Sequence[ItemT],
     deadline_s: float,
     initialise: Callable[[], None] | None = None,
-    readers: ReaderProcessPool | None = None,
 ) -> Iterator[ResultT | str]:
     """Yield ``read(item)`` for each item in order, or a message if its process crashed or timed out.
+
+    Outside :func:`share_readers`, it starts its own processes, up to one per core.
 
     Args:
         read: The function to run. It must be picklable, and must neither raise nor return None, which stands for a
             failed process.
         deadline_s: The time limit for each item.
         initialise: Called once in each process before it first runs ``read``.
-        readers: The processes to use. By default, new ones are started, up to one per core.
     """
-    if readers is None:
-        results = map_in_subprocesses(read, items, cores(), deadline_s, partial(_initialise_process, initialise))
-    else:
-        results = readers.map([(initialise, read, item) for item in items], readers.count, deadline_s)
-    for result in results:
+    for result in _map_in_readers(read, items, deadline_s, initialise):
         yield f"the decoder crashed, or took more than {deadline_s:g} s" if result is None else result
+
+
+def _map_in_readers[ItemT, ResultT](
+    read: Callable[[ItemT], ResultT], items: Sequence[ItemT], deadline_s: float, initialise: Callable[[], None] | None
+) -> Iterator[ResultT | None]:
+    """Yield ``read(item)`` for each item, or None if its process failed."""
+    if (shared := _shared_readers.get()) is None:
+        return map_in_subprocesses(read, items, cores(), deadline_s, partial(_initialise_process, initialise))
+    pool, num_processes = shared
+    return pool.map([(initialise, read, item) for item in items], num_processes, deadline_s)
 
 
 def format_error_note(error: Exception) -> str:

@@ -43,7 +43,7 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.audit.page.histograms._MIN_TAIL_VALUES", 20)
     monkeypatch.setattr("faceloom.audit.page.timelines.sampler.MAX_TIMELINE_STRETCHES", 200)
     monkeypatch.setattr("faceloom.audit.page.timelines.sampler._HELD_TABLES", 2)
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
 
 
 def spread(ledger):

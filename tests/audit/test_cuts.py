@@ -55,9 +55,7 @@ def test_a_jump_cut_that_leaves_time_over_is_named(talk, task_file, tmp_path, ru
     assert {stretch["rule"] for stretch in stretches} == {None, "leftover"}
     assert [stretch["jump_cuts_s"] for stretch in leftovers] == [[pytest.approx(2.8, abs=0.09)]] * len(leftovers)
     assert "a jump cut at 0:02.8" in " ".join(run("explain", root, "a.mp4")[1].split())
-    monkeypatch.setattr(
-        "faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: ["no frames"] * len(items)
-    )
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: ["no frames"] * len(items))
     monkeypatch.setattr("faceloom.audit.page.page.chart_rules", lambda *_: None)  # the samples are blank
     write_page(root, tmp_path / "audit.html")
     assert "a jump cut at 0:02.8" in (tmp_path / "audit.html").read_text()
@@ -70,9 +68,7 @@ def test_a_face_is_located_in_a_video_with_cuts(edited):
 
 
 def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        "faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: ["no frames"] * len(items)
-    )
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: ["no frames"] * len(items))
     write_page(edited[1], tmp_path / "audit.html")
     assert "a jump cut at 0:01.5 and a cut at 0:03.0" in (tmp_path / "audit.html").read_text()
 

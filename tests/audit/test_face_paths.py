@@ -53,7 +53,7 @@ def test_the_box_follows_the_face(walk):
 
 
 def test_the_page_draws_the_box_and_cuts_the_portrait_for_the_frame_that_it_shows(walk, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
     monkeypatch.setattr(thumbnails, "choose_frame_times", lambda rows, _: [min(3.3, row["t1_s"] - 0.1) for row in rows])
     pictured = []
     merge = _timelines.merge_thumbnails

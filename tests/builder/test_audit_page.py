@@ -44,7 +44,7 @@ def original(tmp_path_factory):
 
 @pytest.fixture
 def built(original, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
     return BuildRequest(tmp_path, shutil.copytree(original[0], tmp_path / "my build")), original[1]
 
 

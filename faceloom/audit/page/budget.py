@@ -5,12 +5,12 @@ a short preroll are preferred.
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.audit.sources import ReaderProcessPool
+from faceloom.audit.sources import share_readers
 from faceloom.host.machine import cores
 from faceloom.video.probe import Probe
 from faceloom.video.seeking import SAME_INSTANT_S
@@ -40,19 +40,17 @@ class DecodeBudget:
     Attributes:
         frames: The number of frames that may be decoded for the timelines' thumbnails.
         loops: The number of looping previews that may be made from source videos.
-        readers: The processes that decode both.
     """
 
     frames: int
     loops: int
-    readers: ReaderProcessPool
 
 
 @contextmanager
 def open_decode_budget(footage_s: float) -> Iterator[DecodeBudget]:
-    """Provide a budget in proportion to the duration of the footage, and stop its reader processes on exit."""
-    with closing(ReaderProcessPool(min(cores(), 1 + int(footage_s / _FOOTAGE_S_PER_PROCESS)))) as readers:
-        yield DecodeBudget(int(footage_s / _FOOTAGE_S_PER_FRAME), int(footage_s / _LOOP_S), readers)
+    """Provide a budget in proportion to the duration of the footage, and limit the block's reader processes likewise."""
+    with share_readers(min(cores(), 1 + int(footage_s / _FOOTAGE_S_PER_PROCESS))):
+        yield DecodeBudget(int(footage_s / _FOOTAGE_S_PER_FRAME), int(footage_s / _LOOP_S))
 
 
 @dataclass(frozen=True)

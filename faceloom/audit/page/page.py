@@ -5,7 +5,6 @@ summarises the ledger, reads thumbnails and previews, and embeds everything as J
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -26,12 +25,14 @@ from faceloom.audit.page.rules.tried_changes import read_tried_changes
 from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
 from faceloom.audit.page.template import render
 from faceloom.audit.page.timelines.build import build_timelines
+from faceloom.audit.sources import share_readers
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host.machine import cores
 from faceloom.host.messages.commands import quote_path
 from faceloom.html.page import to_script_json
 from faceloom.shards.contents.table import SampleTable
@@ -126,7 +127,7 @@ def write_page(
     # source may show a person who was taken down.
     export = export if outcomes.exported else None
     withheld_rows = summary.list_withheld(read_takedown_keys(dataset))
-    with open_decode_budget(time_summary.account.seconds) if sparing else nullcontext() as budget:
+    with open_decode_budget(time_summary.account.seconds) if sparing else share_readers(cores()) as budget:
         time_contents = build_timelines(
             field_reader,
             record,

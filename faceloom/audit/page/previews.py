@@ -129,7 +129,7 @@ def make_source_previews(requests: Sequence[_PreviewRequest], budget: DecodeBudg
             for index, request in enumerate(readable_requests)
         ]
         results = read_in_subprocesses(
-            _make_budgeted_preview, sized_requests, _DEADLINE_S, partial(_load_face_finder, task_file), budget.readers
+            _make_budgeted_preview, sized_requests, _DEADLINE_S, partial(_load_face_finder, task_file)
         )
 
     # `results` has an entry only for each readable request. A string in it says that the process failed.

@@ -15,7 +15,7 @@ import cv2
 import numpy as np
 
 from faceloom.audit.page.budget import FrameRequest, choose_frames, count_preroll_frames
-from faceloom.audit.sources import ReaderProcessPool, format_error_note, read_in_subprocesses
+from faceloom.audit.sources import format_error_note, read_in_subprocesses
 from faceloom.curation.frames.downscale import average_areas
 from faceloom.curation.pipeline.curated_source import CuratedSource
 from faceloom.video.errors import VideoError
@@ -127,9 +127,7 @@ def allocate_fairly(demands: Sequence[int], total: int) -> list[int]:
 
 
 def read_thumbnails(
-    sources_and_plans: Sequence[tuple[CuratedSource, FrameReadPlan]],
-    time_limit_s: float,
-    readers: ReaderProcessPool | None,
+    sources_and_plans: Sequence[tuple[CuratedSource, FrameReadPlan]], time_limit_s: float
 ) -> Iterator[SourceThumbnails]:
     """Yield the thumbnails of each source video, which are read in subprocesses.
 
@@ -137,10 +135,9 @@ def read_thumbnails(
 
     Args:
         time_limit_s: The time after which reading one source stops. The thumbnails that it has by then are returned.
-        readers: The processes to use, or None to start new ones.
     """
     items = [(source, plan, time_limit_s) for source, plan in sources_and_plans]
-    for thumbnails in read_in_subprocesses(_read_source_thumbnails, items, time_limit_s + _GRACE_S, readers=readers):
+    for thumbnails in read_in_subprocesses(_read_source_thumbnails, items, time_limit_s + _GRACE_S):
         yield SourceThumbnails(note=thumbnails) if isinstance(thumbnails, str) else thumbnails
 
 

@@ -44,7 +44,7 @@ def written(folder, clip, told, fields=lambda *_: {}, **config):
     record = write_dataset(folder / "set", [rows], samples)
     record.model_copy(update={"config": config}).save(folder / "set")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+        patch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
         write_page(folder / "set", folder / "audit.html")
     return folder / "audit.html"
 

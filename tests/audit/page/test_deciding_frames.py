@@ -2,6 +2,7 @@
 
 import base64
 from dataclasses import replace
+from unittest.mock import patch
 
 import cv2
 import numpy as np
@@ -13,6 +14,7 @@ from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.landmarks.landmarker import Landmarker
+from faceloom.runtime import subprocesses
 from faceloom.shards.index import read_layer_file
 from tests import videos
 from tests.audit.page_data import contents
@@ -53,9 +55,17 @@ def decode(picture):
     return cv2.imdecode(np.frombuffer(base64.b64decode(picture), np.uint8), cv2.IMREAD_COLOR_RGB)
 
 
+def test_one_process_reads_all_images_of_a_page(dataset, monkeypatch):
+    monkeypatch.setattr("faceloom.audit.page.page.cores", lambda: 1)
+    with patch.object(subprocesses, "SubprocessWorker", wraps=subprocesses.SubprocessWorker) as start:
+        page = contents(dataset, sparing=False)
+    (tilted,) = next(card for card in page["by_rule"]["cards"] if card["name"] == "roll")["nearest"][1]
+    assert (len(tilted["pictures"]), start.call_count) == (1, 1)
+
+
 @pytest.mark.parametrize("sparing", [False, True])
 def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task_file, monkeypatch, sparing):
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
     cards = {card["name"]: card for card in contents(dataset, sparing=sparing)["by_rule"]["cards"]}
     (tilted,), (short,) = (cards[name]["nearest"][1] for name in ("roll", "shot_too_short"))
     (picture,) = map(decode, tilted["pictures"])

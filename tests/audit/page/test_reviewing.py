@@ -201,7 +201,7 @@ def test_a_photo_is_no_example(tmp_path):
 
 
 def test_a_rejected_part_shows_its_own_time_and_face_and_nothing_of_the_sample(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
     frames = [np.full((160, 200, 3), 20 + 2 * number, np.uint8) for number in range(60)]
     clip = replace(TALK, path=str(videos.write(tmp_path / "talk.mp4", frames, rate=5)))
     write_whole_dataset(tmp_path / "set", [show(clip, (0, 0, 8, "kept"), (1, 9, 11, "yaw"))])

@@ -52,7 +52,7 @@ def write(tmp_path, monkeypatch):
         return [replace(first, stretches=stretches), *rows]
 
     monkeypatch.setattr("tests.audit.page.made_up_pages.show", with_values)
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
     clip = replace(film(tmp_path / "a.mp4"), source_key=NAME)
     return lambda told=TOLD: written(tmp_path, clip, told, turning)
 

@@ -25,7 +25,7 @@ NAME = "<img src=x onerror=alert(1)>'s talk.mp4"
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.audit.sources.map_in_subprocesses", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources._map_in_readers", lambda work, items, *_: map(work, items))
 
 
 @pytest.fixture(scope="module")

@@ -35,7 +35,7 @@ from faceloom.audit.page.rules.moments import (
 )
 from faceloom.audit.page.rules.tally import NearLimitStretch, RuleTimeTally
 from faceloom.audit.page.stills import FrameRequestBatch, ThumbnailCrop, crop_thumbnail, read_thumbnails
-from faceloom.audit.sources import WITHHELD_NOTE, ReaderProcessPool, explain_unreadable, read_in_subprocesses
+from faceloom.audit.sources import WITHHELD_NOTE, explain_unreadable, read_in_subprocesses
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.cover import Cover
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceFinder
@@ -248,7 +248,6 @@ def _add_source_thumbnails(
     rows = [source_stretches[0].near.row for source_stretches in stretches_by_source.values()]
     taken_down = read_takedown_keys(dataset)
     files = SourceFinder(dataset, config).find(rows, [row[BLOCK_COLUMN] for row in rows])
-    readers = budget.readers if budget else None
 
     files_and_requests: list[tuple[CuratedSource, FrameRequestBatch]] = []
     pending_stretches = []
@@ -258,7 +257,7 @@ def _add_source_thumbnails(
                 lost.near.stretch["note"] = note
             continue
         refined_stretches = [
-            lost._replace(placed=find_occluded_frame(lost.placed, file, config, readers)) for lost in source_stretches
+            lost._replace(placed=find_occluded_frame(lost.placed, file, config)) for lost in source_stretches
         ]
         requests, crops = zip(*(pair for lost in refined_stretches for pair in _list_frame_requests(lost)), strict=True)
         files_and_requests.append(
@@ -267,7 +266,7 @@ def _add_source_thumbnails(
         pending_stretches.append(refined_stretches)
 
     for refined_stretches, thumbnails in zip(
-        pending_stretches, read_thumbnails(files_and_requests, _READ_TIME_LIMIT_S, readers), strict=True
+        pending_stretches, read_thumbnails(files_and_requests, _READ_TIME_LIMIT_S), strict=True
     ):
         # The requests were listed stretch by stretch, one for each face box. A stretch gets pictures only if all of its
         # requests were served.
@@ -285,9 +284,7 @@ def _encode_base64(jpegs: Iterable[bytes]) -> list[str]:
     return [base64.b64encode(jpeg).decode("ascii") for jpeg in jpegs]
 
 
-def find_occluded_frame(
-    located: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
-) -> LocatedMoment:
+def find_occluded_frame(located: LocatedMoment, source: CuratedSource, config: CurationConfig) -> LocatedMoment:
     """Move a moment to the first of its candidate frames in which the model finds the face covered.
 
     The moment is returned unchanged if it has no candidates, if none is covered, or if the search fails.
@@ -298,12 +295,9 @@ def find_occluded_frame(
     Args:
         located: The *moment*, which is the frames that were chosen so far to illustrate a rejection. Each of its
             candidates has a time in the source, and the face's landmarks as fractions of the frame.
-        readers: The processes in which the model runs, or None to start a new one.
     """
     if located.candidate_frames:
-        (index,) = read_in_subprocesses(
-            _find_first_covered, [(source, config, located.candidate_frames)], _DEADLINE_S, readers=readers
-        )
+        (index,) = read_in_subprocesses(_find_first_covered, [(source, config, located.candidate_frames)], _DEADLINE_S)
         if isinstance(index, int) and index >= 0:
             candidate = located.candidate_frames[index]
             face = compute_bounding_box(candidate.points)

@@ -136,7 +136,7 @@ def build_timelines(
         else plan_middle_frames(wanted_stretches, is_unlimited=bool(named_video_ids))
     )
     time_limit_s = _NAMED_READ_TIME_LIMIT_S if named_video_ids else _READ_TIME_LIMIT_S
-    pictures = read_timeline_thumbnails(pictured_sources, plans, files, time_limit_s, budget, report_progress)
+    pictures = read_timeline_thumbnails(pictured_sources, plans, files, time_limit_s, report_progress)
     for source, stretches in zip(pictured_sources, wanted_stretches, strict=True):
         source.boxes = {
             index: path.locate_face(time_s)

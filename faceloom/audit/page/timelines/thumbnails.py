@@ -183,7 +183,6 @@ def read_timeline_thumbnails(
     plans: Iterable[tuple[list[int], FrameReadPlan]],
     files: Mapping[range, curated_source.CuratedSource],
     time_limit_s: float,
-    budget: DecodeBudget | None,
     report_progress: Callable[[str], None],
 ) -> list[bytes]:
     """Read the planned thumbnails, and set ``frames`` and ``note`` on each source that is read.
@@ -200,7 +199,7 @@ def read_timeline_thumbnails(
     files_and_plans = [(files[source.rows], plan) for source, _, plan in planned_sources]
     pictures: list[bytes] = []
     results = iter_with_progress(
-        read_thumbnails(files_and_plans, time_limit_s, budget.readers if budget else None),
+        read_thumbnails(files_and_plans, time_limit_s),
         len(files_and_plans),
         "video",
     )
