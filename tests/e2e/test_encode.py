@@ -65,7 +65,7 @@ def test_the_base_is_untouched_and_verification_finds_all_whole(base: Path, enco
 
 
 def _encodes(_: Path, driver: psutil.Process) -> bool:
-    return runs_a_method(driver, "SampleEncoder.encode")
+    return runs_a_method(driver, "SampleEncoder.process")
 
 
 def _writes_a_tar(dataset: Path, _: psutil.Process) -> bool:

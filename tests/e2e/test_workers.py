@@ -121,9 +121,10 @@ def _scraped(blocks: int, *tags: str) -> dict[tuple[str, ...], float]:
     """What Ray's endpoint on this machine has of our metrics, by name and these tags, once all ``blocks`` are there."""
     (node,) = ray.nodes()
     url = f"http://{node['NodeManagerAddress']}:{node['MetricsExportPort']}/metrics"
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {os.environ['RAY_AUTH_TOKEN']}"})
     end = time.monotonic() + 60
     while time.monotonic() < end:
-        with urllib.request.urlopen(url) as answer:
+        with urllib.request.urlopen(request) as answer:
             families = list(text_string_to_metric_families(answer.read().decode()))
         values = {
             (sample.name.removeprefix("ray_faceloom_"), *(sample.labels.get(tag, "") for tag in tags)): sample.value
