@@ -124,7 +124,7 @@ def _scraped(blocks: int, *tags: str) -> dict[tuple[str, ...], float]:
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {os.environ['RAY_AUTH_TOKEN']}"})
     end = time.monotonic() + 60
     while time.monotonic() < end:
-        with urllib.request.urlopen(request) as answer:
+        with urllib.request.urlopen(request) as answer:  # noqa: S310 - the URL is made above
             families = list(text_string_to_metric_families(answer.read().decode()))
         values = {
             (sample.name.removeprefix("ray_faceloom_"), *(sample.labels.get(tag, "") for tag in tags)): sample.value
