@@ -77,11 +77,9 @@ def test_workers_start_only_for_jobs_that_wait(chain: Chain, monkeypatch: pytest
     assert not (chain.notes / "started second").exists()
 
 
-@pytest.mark.parametrize(("items", "started"), [(3, 1), (4, 2)])
-def test_another_worker_starts_only_beyond_the_backlog(items, started) -> None:
-    pool = Pool(
-        PoolSpec("quick", 4, lambda: Mock(__ray_call__=Mock(remote=lambda _: object())), Mock(), backlog=2), True
-    )
+@pytest.mark.parametrize(("items", "started"), [(1, 1), (3, 3), (5, 4)])
+def test_a_worker_starts_for_each_queued_job_up_to_the_target(items, started) -> None:
+    pool = Pool(PoolSpec("quick", 4, lambda: Mock(__ray_call__=Mock(remote=lambda _: object())), Mock()), True)
     pool.queue.extend(Mock() for _ in range(items))
     pool.dispatch()
     assert pool.size == started

@@ -577,10 +577,10 @@ class Pool[ItemT, ResultT]:
             self._start_worker(None)
 
     def _needs_another_worker(self) -> bool:
-        """Return whether more jobs are queued than the workers can soon take, or the pool has seats but no worker at all."""
+        """Return whether more jobs are queued than workers are idle or starting, or the pool has seats but no worker."""
         if self.node_quotas and not self.size:
             return True
-        return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
+        return self.queued > len(self.idle) + len(self.starting)
 
     def _start_worker(self, job: Job[ItemT, ResultT] | None) -> None:
         """Create a worker, and reserve ``job`` for it if one is passed."""

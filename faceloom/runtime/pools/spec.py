@@ -47,10 +47,6 @@ class PoolSpec[ItemT, ResultT]:
     """If set, the last payload belongs to the whole item, and this function returns the first result with a reference
     to it.
     """
-    backlog: int = 0
-    """How many jobs may wait per worker before another worker starts on demand. Choose it so that a worker needs about
-    as long for that many jobs as a new worker needs to start.
-    """
     source: Callable[[ItemT], str | None] | None = None
     """Returns the URL that a worker must download for an item, or None.
 
