@@ -6,7 +6,6 @@ not used a GPU. The command may import a user's plug-in, such as a measure (*for
 a fork would share or lose, later forks are ruled out, and :func:`can_fork` returns False.
 """
 
-import ast
 import ctypes
 import gc
 import logging
@@ -15,10 +14,11 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from faceloom.host.import_effects import may_have_import_effects
 from faceloom.host.system import MACOS
 
 _MALLOPT_PARAMETERS = {"MALLOC_TRIM_THRESHOLD_": -1, "MALLOC_MMAP_THRESHOLD_": -3}
@@ -29,8 +29,6 @@ _GPU_DEVICES = (" /dev/nvidia", " /dev/dxg", " /dev/kfd")
 """The device files that CUDA and ROCm keep open. Neither library works in a fork of a process that has used it. The
 leading space matches the start of the path in a name from :func:`_list_threads_and_files`.
 """
-_DECLARING_CALLS = {"Limit", "Field", "Path"}
-"""The calls that a user's class declares its settings with. They have the same result in every process."""
 
 _can_fork = False
 
@@ -60,27 +58,17 @@ def watch_foreign_code() -> Iterator[None]:
         _can_fork = _can_fork and _list_threads_and_files() <= earlier_state
 
 
-def check_foreign_files(paths: Iterable[Path]) -> None:
-    """Rule out forks if one of the user's Python files calls anything while it is imported.
+def check_foreign_files(files: Mapping[str, Path]) -> None:
+    """Rule out forks if importing the user's modules may set up state.
 
-    A new process would make these calls again when it imports the file, but a fork does not. A fork would thus lack a
-    random seed or a per-thread setting such as ``torch.set_grad_enabled``, and would share a scratch file or a
-    generator with the other workers. The files are only parsed, and the calls in :data:`_DECLARING_CALLS` do not count.
+    A new process would set it up again when it imports them, but a fork does not. A fork would thus lack a random seed
+    or a per-thread setting, and would share a scratch file or a generator with the other workers.
+
+    Args:
+        files: Maps the name of each module to its file.
     """
     global _can_fork
-    try:
-        _can_fork = _can_fork and not any(_has_call(ast.parse(path.read_bytes())) for path in paths)
-    except OSError, SyntaxError, ValueError:  # For example, the module is compiled, or lies in a zip file.
-        _can_fork = False
-
-
-def _has_call(node: ast.AST) -> bool:
-    """Return whether code has a call outside its functions, other than one that only declares something."""
-    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
-        return False
-    if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] not in _DECLARING_CALLS:
-        return True
-    return any(map(_has_call, ast.iter_child_nodes(node)))
+    _can_fork = _can_fork and not may_have_import_effects(files)
 
 
 def _list_threads_and_files() -> set[str]:

@@ -76,8 +76,8 @@ def test_importing_the_runtime_does_not_import_ray():
 )
 def test_a_users_file_that_leaves_a_thread_or_an_open_file_rules_out_forks(tmp_path, monkeypatch, code, can_fork):
     monkeypatch.setattr(forking, "_can_fork", True)
-    decorator = f"def register(cls):\n    global TABLE\n    {code}\n    return cls\n@register"
-    (tmp_path / "mine.py").write_text(f"from faceloom import Measure\n{decorator}\nclass Mine(Measure): pass")
+    hook = f"class Registered:\n    def __init_subclass__(cls):\n        global TABLE\n        {code}"
+    (tmp_path / "mine.py").write_text(f"from faceloom import Measure\n{hook}\nclass Mine(Measure, Registered): pass")
     find_measure_class(str(tmp_path / "mine.py"))
     assert forking.can_fork() == can_fork
 
@@ -85,5 +85,5 @@ def test_a_users_file_that_leaves_a_thread_or_an_open_file_rules_out_forks(tmp_p
 @pytest.mark.parametrize("name", ["own_measure.py", "speech_layer.py"])
 def test_the_examples_allow_forks(monkeypatch, name):
     monkeypatch.setattr(forking, "_can_fork", True)
-    forking.check_foreign_files([Path(__file__).parents[2] / "examples" / name])
+    forking.check_foreign_files({"example": Path(__file__).parents[2] / "examples" / name})
     assert forking.can_fork()

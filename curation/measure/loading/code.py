@@ -73,7 +73,7 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     earlier_names = set(sys.modules)
     with watch_foreign_code():
         module = _import_measure_module(module_or_file, label, builtins)
-    check_foreign_files(_iter_user_files(sys.modules.keys() - earlier_names, module))
+    check_foreign_files(dict(_iter_user_files(sys.modules.keys() - earlier_names, module)))
 
     # Collect the plug-ins of the wanted kind (measure or layer) that the module itself defines. A class that ``spec``
     # names counts too, even if it is imported or of the other kind. The caller reports a wrong kind.
@@ -94,9 +94,9 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
     )
 
 
-def _iter_user_files(module_names: Collection[str], measure_module: ModuleType) -> Iterator[Path]:
-    """Yield the files of the named modules, except those of Faceloom, of Python, and of other installed packages than the
-    measure's.
+def _iter_user_files(module_names: Collection[str], measure_module: ModuleType) -> Iterator[tuple[str, Path]]:
+    """Yield the name and file of each module, except those of Faceloom, of Python, and of other installed packages than
+    the measure's.
     """
     for name in module_names:
         package = name.partition(".")[0]
@@ -107,7 +107,7 @@ def _iter_user_files(module_names: Collection[str], measure_module: ModuleType) 
         path = Path(file)
         is_installed = path.is_relative_to(_STANDARD_LIBRARY) or {"site-packages", "dist-packages"} & set(path.parts)
         if not is_installed or package == measure_module.__name__.partition(".")[0]:
-            yield path
+            yield name, path
 
 
 def _import_measure_module(module_or_file: str, label: str, builtins: Collection[str]) -> ModuleType:
