@@ -1,7 +1,7 @@
 """Tell from the source of a user's Python files whether importing them may set up state in the process.
 
 Such state is a random seed, a per-thread setting such as ``torch.set_grad_enabled``, or a scratch file. The files are
-only parsed, and anything that is not known to be harmless counts as an effect.
+only parsed. A call, a decorator or an import counts unless it is known to be harmless, and so does a class's hook.
 """
 
 import ast
@@ -52,7 +52,7 @@ def may_have_import_effects(files: Mapping[str, Path]) -> bool:
         trees = [ast.parse(path.read_bytes()) for path in files.values()]
     except OSError, SyntaxError, ValueError:  # For example, the module is compiled, or lies in a zip file.
         return True
-    return any(_has_call(tree) or _imports_other_package(tree, known_packages) for tree in trees)
+    return any(_has_call(tree) or _has_hook(tree) or _imports_other_package(tree, known_packages) for tree in trees)
 
 
 def _has_call(node: ast.AST) -> bool:
@@ -64,6 +64,17 @@ def _has_call(node: ast.AST) -> bool:
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
         return any(map(_has_call, [node.args, *getattr(node, "decorator_list", ())]))
     return any(map(_has_call, ast.iter_child_nodes(node)))
+
+
+def _has_hook(tree: ast.Module) -> bool:
+    """Return whether a module has code that Python may run without a visible call: a metaclass, or a special method such
+    as ``__init_subclass__``. ``__call__``, which every measure defines, does not count.
+    """
+    return any(
+        (isinstance(node, ast.keyword) and node.arg == "metaclass")
+        or (isinstance(node, ast.FunctionDef) and node.name.endswith("__") and node.name != "__call__")
+        for node in ast.walk(tree)
+    )
 
 
 def _imports_other_package(tree: ast.Module, known_packages: Set[str]) -> bool:

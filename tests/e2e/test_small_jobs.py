@@ -105,8 +105,9 @@ def test_a_closure_in_a_script_without_a_guard_becomes_a_layer(tmp_path):
         ("helper.py", "{}"),
         ("site-packages/library.py", "{}"),
         ("mine.py", "def set_up(function):\n    {}\n@set_up\ndef nothing(): pass"),
+        ("mine.py", "class Base:\n    def __init_subclass__(cls):\n        {}\nclass Child(Base): pass"),
     ],
-    ids=["own file", "helper", "installed package", "decorator"],
+    ids=["own file", "helper", "installed package", "decorator", "hook"],
 )
 def test_what_a_layers_files_set_up_holds_in_its_worker(tmp_path, place, template):
     write_blank_dataset(tmp_path / "dataset", 1, 1)

@@ -24,6 +24,9 @@ from faceloom.host.import_effects import may_have_import_effects
         ("def run(folder=Path('.')): pass", False),
         ("def run(folder=tempfile.mkdtemp()): pass", True),
         ("run = lambda folder=tempfile.mkdtemp(): folder", True),
+        ("class Mine:\n    def __call__(self, window): pass", False),
+        ("class Mine(metaclass=Seeding): pass", True),
+        ("class Base:\n    def __init_subclass__(cls): pass", True),
         ("\x7fELF\0", True),
     ],
 )

@@ -76,8 +76,8 @@ def test_importing_the_runtime_does_not_import_ray():
 )
 def test_a_users_file_that_leaves_a_thread_or_an_open_file_rules_out_forks(tmp_path, monkeypatch, code, can_fork):
     monkeypatch.setattr(forking, "_can_fork", True)
-    hook = f"class Registered:\n    def __init_subclass__(cls):\n        global TABLE\n        {code}"
-    (tmp_path / "mine.py").write_text(f"from faceloom import Measure\n{hook}\nclass Mine(Measure, Registered): pass")
+    monkeypatch.setattr(forking, "may_have_import_effects", lambda _files: False)  # It would refuse every case.
+    (tmp_path / "mine.py").write_text(f"from faceloom import Measure\n{code}\nclass Mine(Measure): pass")
     find_measure_class(str(tmp_path / "mine.py"))
     assert forking.can_fork() == can_fork
 
