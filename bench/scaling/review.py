@@ -34,10 +34,11 @@ from rich.table import Table
 
 from bench.scaling.ledgers import _fragments
 from faceloom.exports.outcomes import SCHEMA, fragment_path
-from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.whole_files import write_table
 from tests import fetched, videos
@@ -110,7 +111,9 @@ def _write(build: Path, samples: int, fragment_rows: int) -> None:
         write_captions(dataset, block, {row["clip_id"]: Caption(row["caption"], "measured") for row in rows})
         write_table(fragment_path(export, block), pa.Table.from_pylist(rows, SCHEMA))
     checksum = DatasetRecord.load(dataset).checksum
-    ExportRecord(dataset=checksum, trainer="musubi", frames=81, caption=CAPTION, complete=True).write(export / RECORD)
+    ExportRecord(dataset=checksum, trainer="musubi", frames=81, caption=CAPTION, complete=True).write(
+        export / EXPORT_RECORD_NAME
+    )
 
 
 def _measure(build: Path, browser: Browser) -> dict[str, str]:

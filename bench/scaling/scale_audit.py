@@ -39,7 +39,7 @@ from faceloom.builder.overview.near_misses import get_rule_statistics
 from faceloom.builder.overview.tables import update_overview
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports import outcomes
-from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.targets.target import CAPTION
 from faceloom.people.step import find_people
 from faceloom.shards.catalogue.tables import Catalogue
@@ -52,6 +52,7 @@ from faceloom.shards.decisions.places import (
     read_sample_spans,
 )
 from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.inventory import add_to_inventory
 from faceloom.shards.side_tables import captions, people, worse_copies
 from tests.browser import READY, chromium
@@ -74,7 +75,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         build = (asked.keep or Path(folder)).absolute()
         dataset, export = build / "dataset", build / "export"
-        if not (export / RECORD).exists():
+        if not (export / EXPORT_RECORD_NAME).exists():
             if build.exists() and any(build.iterdir()):
                 parser.error(f"{build} is not empty")
             write(build, asked.blocks, asked.samples)
@@ -158,7 +159,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
     )
     find_people(dataset)
     ExportRecord(dataset=record.checksum, trainer="musubi", frames=81, caption=CAPTION, complete=True).write(
-        export / RECORD
+        export / EXPORT_RECORD_NAME
     )
 
 

@@ -14,6 +14,7 @@ from itertools import count, filterfalse, islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, attach_measures, own_measures
@@ -22,7 +23,7 @@ from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
-from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, read_record
+from faceloom.exports.record import HOLD_OUT_OPTION, read_record
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import parse_control
 from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths, format_frames_option
@@ -30,9 +31,8 @@ from faceloom.exports.targets.shapes import resolve_lengths
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import format_command
-from faceloom.shards.format.build_folder import EXPORT_FOLDER
+from faceloom.shards.format.build_folder import EXPORT_FOLDER, EXPORT_RECORD_NAME
 from faceloom.storage.urls import is_remote
-from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.text.settings_yaml import load_yaml
 
 if TYPE_CHECKING:
@@ -327,7 +327,7 @@ def list_rebuild_options(request: "BuildRequest", recipe: BuildRecipe) -> list[s
     # A repeated command need not pass the options that the export has saved.
     fraction = request.hold_out_people
     arguments += _list_saved_hold_out(request.export) if fraction is None else [HOLD_OUT_OPTION, str(fraction)]
-    record = read_record(request.export) if (request.export / RECORD).exists() else None
+    record = read_record(request.export) if (request.export / EXPORT_RECORD_NAME).exists() else None
     if record is not None and record.trainer != recipe.target:
         record = None
     selection = request.selection or (record and record.selection)
@@ -388,7 +388,7 @@ def _list_saved_hold_out(export: Path) -> list[str]:
 
     A rebuild keeps this option even for another trainer, which would otherwise train on the held-out people.
     """
-    fraction = read_record(export).hold_out_people if (export / RECORD).exists() else None
+    fraction = read_record(export).hold_out_people if (export / EXPORT_RECORD_NAME).exists() else None
     return [HOLD_OUT_OPTION, str(fraction)] if fraction else []
 
 

@@ -2,13 +2,13 @@
 
 from pathlib import Path
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest, ExportOptions
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.config import CurationConfig
 from faceloom.exports.record import read_record
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.format.inventory import has_file
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def choose_clip_format(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> "ClipFormat":

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from faceloom.exports.record import RECORD
 from faceloom.runtime.jobs.lease_file import observe_lease
 from faceloom.runtime.jobs.state import job_path
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.stills import STILLS_NAME
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.unfinished import BUILD_JOB_NAME, BuildJob, refuse_unfinished_build
 from faceloom.shards.side_tables.captions import PROGRESS_FOLDER
 
@@ -35,7 +35,7 @@ def make_build_job(dataset: Path, export: Path, doing: str = BUILD_JOB_NAME) -> 
         PROGRESS_FOLDER,
         STILLS_NAME,
     ]
-    return BuildJob(dataset, doing, [*(dataset / name for name in watched_names), export / RECORD])
+    return BuildJob(dataset, doing, [*(dataset / name for name in watched_names), export / EXPORT_RECORD_NAME])
 
 
 @contextmanager

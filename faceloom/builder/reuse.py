@@ -17,6 +17,7 @@ from faceloom.curation.manifest.unboxed import is_video_taken_down
 from faceloom.curation.planning.segments import get_matching_segment_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.lineage.discovery import record_origin
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.presence import raise_if_files_lost
@@ -37,7 +38,6 @@ from faceloom.shards.side_tables.receipts import (
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve
-from faceloom.takedown.derivatives.discovery import record_origin
 
 _CLIPS_PER_READ = 4096
 """How many entries are read from a manifest at a time."""

@@ -18,13 +18,13 @@ def card(dataset: DatasetFolder) -> None:
 
     Hugging Face `datasets` needs this file to load the dataset.
     """
+    from faceloom.builder.outputs import BuildOutputs
     from faceloom.curation.card.card import update_card
     from faceloom.exports.tars.card import refresh_cards
     from faceloom.shards.contents.kinds import CARD_NAME
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.format.dataset_path import find_build, find_dataset
     from faceloom.shards.format.leases import lease_for_writing
-    from faceloom.takedown.erasure.outputs import BuildOutputs
 
     # The user may have named a dataset, a build, or a build's export.
     dataset = find_dataset(find_build(dataset))

@@ -196,7 +196,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
                 )
                 continue
             if name == DERIVATIVES_FOLDER:
-                from faceloom.takedown.derivatives.discovery import prune_derivative_entries
+                from faceloom.lineage.discovery import prune_derivative_entries
 
                 forgotten_names = ", ".join(prune_derivative_entries(dataset))
                 takedown_warning = (

@@ -7,10 +7,11 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.runtime.jobs.lease_file import lease_path, observe_lease
 from faceloom.runtime.jobs.state import JobLease, JobStatus, exclude_job_files, find_unfinished_jobs, job_path
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.storage.versions import read_change_stamps
 from faceloom.storage.whole_files import file_names
 
@@ -26,8 +27,10 @@ def open_export_job(out: Path) -> AbstractContextManager[object]:
     """
     with suppress(OSError):
         names = exclude_job_files(file_names(out))
-        if RECORD in names or not (names or out.is_file()):
-            return JobLease(job_path(out, EXPORT_JOB_NAME), "export-clips", partial(read_change_stamps, [out / RECORD]))
+        if EXPORT_RECORD_NAME in names or not (names or out.is_file()):
+            return JobLease(
+                job_path(out, EXPORT_JOB_NAME), "export-clips", partial(read_change_stamps, [out / EXPORT_RECORD_NAME])
+            )
     return nullcontext()
 
 
@@ -35,7 +38,7 @@ def find_export_jobs(out: Path) -> list[JobStatus] | None:
     """Return the unfinished commands of the export ``out``, or None if it is not an export and none was begun there."""
     if jobs := [job for job in find_unfinished_jobs(out) if job.name == EXPORT_JOB_NAME]:
         return jobs
-    if read_bytes_if_exists(out / RECORD) is None:
+    if read_bytes_if_exists(out / EXPORT_RECORD_NAME) is None:
         return None
     # There is no job file, but the export may be written by a build, a review or an earlier release. A sighting says
     # who holds the lease, and whether that process is still running (`at_work`).

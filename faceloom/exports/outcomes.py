@@ -25,12 +25,13 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.exports import reference_origins as origins
 from faceloom.exports.mirror import OUTCOMES, mirror_fragments
-from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, is_waiting
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.dataset import block_name
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
@@ -184,7 +185,7 @@ def remove_fragments(out: Path, blocks: Iterable[int]) -> None:
 
 def store_record(out: Path, record: ExportRecord) -> None:
     """Write the export's ``export.json``."""
-    record.write(out / RECORD)
+    record.write(out / EXPORT_RECORD_NAME)
 
 
 def with_drivers(fragment: pa.Table, drivers: Mapping[str, str]) -> pa.Table:

@@ -22,7 +22,7 @@ from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequ
 from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.kept_samples import KeptSampleReader
 from faceloom.exports.outcomes import committed_blocks, store_record
-from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
+from faceloom.exports.record import EXPORT_REVISION, ExportRecord, read_record
 from faceloom.exports.references.candidates import ReferenceChooser
 from faceloom.exports.references.voices import validate_voice_references
 from faceloom.exports.reframing import ExportCrops
@@ -52,7 +52,7 @@ from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_RECORD_NAME
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.schema import BASE_LAYER
@@ -247,7 +247,7 @@ def prepare(
         target = add_control_videos(trainer, target_of(trainer, fps), control)
         refuse_unpaired(trainer, target, pairs)
         held_out_fraction = resolve_held_out_fraction(hold_out_people, trainer, target)
-        if hold_out_people is None and RECORD in list_export_files(out):
+        if hold_out_people is None and EXPORT_RECORD_NAME in list_export_files(out):
             held_out_fraction = read_record(out).hold_out_people
         base = DatasetRecord.load_complete(dataset)
         refuse_missed_takedowns(dataset, base)
@@ -260,9 +260,14 @@ def prepare(
 
         lengths = resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
         reason = explain_unsuitable_dataset(trainer, target, config, lengths, is_default_length=not frames)
-        if reason and not read_bytes_if_exists(out / RECORD):
+        if reason and not read_bytes_if_exists(out / EXPORT_RECORD_NAME):
             raise UserError(reason)
-        if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
+        if (
+            not frames
+            and lengths[1:]
+            and read_bytes_if_exists(out / EXPORT_RECORD_NAME)
+            and not read_record(out).shorter
+        ):
             # Released versions exported only the longest length for DiffSynth-Studio and for S2V, and such an export
             # must resume.
             lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
@@ -327,7 +332,7 @@ def _make_plan(
     raise_if_files_lost(dataset)
     record = reconcile_record(dataset, base, out, record)
     applied_changes = ExportChanges()
-    is_new = read_bytes_if_exists(out / RECORD) is None
+    is_new = read_bytes_if_exists(out / EXPORT_RECORD_NAME) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
         # `read_takedown_keys` is what the dataset's takedowns have removed. Applying them rewrites the record, so it is read
         # again.

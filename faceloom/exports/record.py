@@ -1,17 +1,12 @@
 """Read ``export.json``, the *record* of an export: its options, and the state of the dataset that it reflects.
 
 Most optional fields are omitted from the file while they have their default value.
-
-A dataset's *checksum* identifies one state of it, and changes when videos are added, taken down or repaired. The
-dataset's own record (``base``) lists its earlier checksums in ``continues``. A dataset that was restored from an older
-backup lacks the later checksums, so the export may then reflect another *history* of it.
 """
 
-import hashlib
 from dataclasses import replace
 from typing import Any
 
-from pydantic import Field, field_validator
+from pydantic import ConfigDict, Field, field_validator
 
 from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.stored_settings import complete_export_section
@@ -19,27 +14,22 @@ from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.target import SKELETON_PARTS, Target, add_voice_references
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.record import SealedRecord
+from faceloom.shards.format.export_origin import ExportOrigin
 from faceloom.shards.query.selection import SampleQuota
-from faceloom.storage.location import AnyPath, location
-from faceloom.storage.whole_files import read_bytes
-
-RECORD = "export.json"
-"""The file name of the record."""
+from faceloom.storage.location import AnyPath
 
 EXPORT_REVISION = 2
 """The revision of the rules by which exports are written."""
 HOLD_OUT_OPTION = "--hold-out-people"
 
 
-class ExportRecord(SealedRecord):
+class ExportRecord(ExportOrigin):
     """The contents of ``export.json``, which say how an export is made. A later run must not add clips that are made
     differently.
     """
 
-    dataset: str
-    """The dataset's checksum."""
+    model_config = ConfigDict(extra="forbid")
+
     trainer: str
     """The name that was passed to ``--for``."""
     frames: int
@@ -98,41 +88,12 @@ class ExportRecord(SealedRecord):
     """The number of the dataset's takedown receipts that have been applied. If the dataset has more, the export has
     missed a takedown.
     """
-    dataset_id: str | None = Field(None, exclude_if=lambda name: name is None)
-    """The dataset's id, which stays the same when videos are added or taken down."""
-    shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
-    """A hash for each of the dataset's tars. These stay the same if the dataset's record is lost and created again."""
 
     @field_validator("crops", mode="before")
     @classmethod
     def _complete_crops(cls, stored: Any) -> Any:
         """Fill in the encoder settings that the file omits."""
         return complete_export_section(stored) if isinstance(stored, dict) else stored
-
-    def is_from_dataset(self, base: DatasetRecord) -> bool:
-        """Return whether this export was made from the dataset whose record is ``base``.
-
-        It may have been made from the current state, an earlier one, or the state before a backup was restored.
-        """
-        if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base.id:
-            return True
-
-        # If the dataset's record was created again, its checksum and id may differ, but the hashes of its tars still
-        # match.
-        return bool(self.shards) and not self.find_stale_blocks(base)
-
-    def find_stale_blocks(self, base: DatasetRecord) -> list[int]:
-        """Return the blocks that were exported from another history of the dataset, and that ``base`` does not have."""
-        if self.dataset in (base.checksum, *base.continues):
-            return []
-        current_hashes = dict(enumerate(_hash_shards(base)))
-        return [block for block, recorded_hash in enumerate(self.shards) if recorded_hash != current_hashes.get(block)]
-
-    def with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
-        """Return this record, updated to name the current state of the dataset whose record is ``base``."""
-        if self.dataset == base.checksum:
-            return self
-        return self.model_copy(update={"dataset": base.checksum, "dataset_id": base.id, "shards": _hash_shards(base)})
 
     def as_complete(self) -> "ExportRecord":
         """Return the record of this export once all its clips and references are up to date.
@@ -182,12 +143,4 @@ def read_record(out: AnyPath) -> ExportRecord:
         UserError: If the record is damaged.
         OSError: If there is no record.
     """
-    out = location(out)
-    return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
-
-
-def _hash_shards(base: DatasetRecord) -> tuple[str, ...]:
-    """Return a short hash for each tar of a dataset, which covers its checksum and the dataset's configuration."""
-    return tuple(
-        hashlib.sha256(f"{base.config_fingerprint}{file.sha256}".encode()).hexdigest()[:12] for file in base.shards
-    )
+    return ExportRecord.load(out)

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports.clip_files import DIRTY_MARKER
-from faceloom.exports.record import RECORD
 from faceloom.exports.selection.quota import CHOICE_NAME
 from faceloom.runtime import logs
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.jobs.state import exclude_job_files
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, files_below, is_temporary, remove_files
@@ -52,9 +52,9 @@ def _remove_empty_export(dataset: Path, out: Path) -> bool:
         Whether there was such an export. If the folder holds any other file, apart from temporary ones and job files,
         nothing is deleted.
     """
-    if RECORD not in file_names(out):
+    if EXPORT_RECORD_NAME not in file_names(out):
         return False
-    record_path = out / RECORD
+    record_path = out / EXPORT_RECORD_NAME
     lease_file = lease_path(out)
 
     # `CHOICE_NAME` stores which clips were selected. `DIRTY_MARKER` flags a remote export whose files are being changed.

@@ -8,12 +8,13 @@ from collections.abc import Collection
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.record import HOLD_OUT_OPTION, RECORD, ExportRecord, read_record
+from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION
 from faceloom.exports.selection.condition import selects_excluded_footage
 from faceloom.exports.targets.frames import describe_lengths
 from faceloom.runtime.jobs.state import exclude_job_files
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.receipts import describe_latest_takedowns, read_receipts
 from faceloom.storage.whole_files import file_names
 
@@ -46,7 +47,7 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
     names = list_export_files(out)
     if not names and not out.is_file():
         return record
-    if RECORD not in names:
+    if EXPORT_RECORD_NAME not in names:
         raise UserError(f"{out} exists and is not an export; choose another --out")
 
     existing = read_record(out)

@@ -6,10 +6,11 @@ Only a packed export carries its own checksums. The others need ``export-clips -
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.storage import get_trainer_path
 from faceloom.exports.tars.check import check_shards
 from faceloom.host.messages.commands import quote_path
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.tar_check import Problem
 from faceloom.storage.urls import is_remote
 
@@ -19,7 +20,7 @@ def verify_export(out: Path) -> tuple[list[Problem], str | None]:
     try:
         record = read_record(out)
     except UserError as error:
-        return [Problem(RECORD, None, str(error))], None
+        return [Problem(EXPORT_RECORD_NAME, None, str(error))], None
     if not record.complete:
         return [], f"{out} was not checked, because it is unfinished; rerun the command that created it"
     if not record.target.packed:

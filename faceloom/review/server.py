@@ -21,6 +21,7 @@ from pathlib import Path
 from aiohttp import web
 
 from faceloom.audit.marks.marks import import_marks
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.curation.card.card import update_card
 from faceloom.errors import UserError
 from faceloom.exports.tars.card import refresh_cards
@@ -42,7 +43,6 @@ from faceloom.shards.format.dataset_path import find_build
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_files, write_atomic
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 HOST = "127.0.0.1"
 _SHUTDOWN_TIMEOUT_S = 2.0

@@ -7,11 +7,11 @@ That command also makes a still from each rejected photo that a reviewer has kep
 from contextlib import suppress
 from pathlib import Path
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.review.state import ReviewState
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def describe_unexported_decisions(state: ReviewState) -> str | None:

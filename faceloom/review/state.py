@@ -22,10 +22,11 @@ from numpy.typing import NDArray
 from faceloom.array_types import Flags
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_where
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import find_fragment
-from faceloom.exports.record import RECORD, ExportRecord, read_record
+from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.stills import STILLS_LIST
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.prompts import has_caption
@@ -58,11 +59,11 @@ from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.decisions.replaced import list_recut_ids
 from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.decisions.verdicts import DecisionResolver
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.read_cache import cache_reads
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 STATUSES = ("new", "kept", "dropped", "left out")
 """The statuses of a sample: not reviewed, approved by a reviewer, dropped by a reviewer, or excluded from training for
@@ -169,7 +170,7 @@ class ReviewState:
         if self._is_people_file_stale:
             find_people(self.dataset, "review")
             self._is_people_file_stale = False
-        if self.export is None and (self.dataset.with_name("export") / RECORD).exists():
+        if self.export is None and (self.dataset.with_name("export") / EXPORT_RECORD_NAME).exists():
             self.export = BuildOutputs.from_dataset(self.dataset).export
         self._read_changed_files()
 
@@ -187,7 +188,7 @@ class ReviewState:
                 for kind in DATASET_FILE_KINDS
                 if kind.affects == "scope" and kind.name != DECISIONS_NAME
             ],
-            "export": [self.export / RECORD, self.export / "outcomes", self.export / STILLS_LIST]
+            "export": [self.export / EXPORT_RECORD_NAME, self.export / "outcomes", self.export / STILLS_LIST]
             if self.export
             else [],
             "stills": [self.dataset / STILLS_NAME],

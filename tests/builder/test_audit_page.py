@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 from rich.console import Console
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.audit_page import update_audit_page, update_page_on_exit
 from faceloom.curation.manifest.clips import Clip
@@ -22,7 +23,6 @@ from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.location import location
 from faceloom.takedown.erasure.build_files import remove_taken_down
-from faceloom.takedown.erasure.outputs import BuildOutputs
 from tests.audit.page.made_up_pages import TOLD, brightness, written
 from tests.builder.decided_builds import drop
 from tests.exports.numbered_footage import dataset_of, decoded, export

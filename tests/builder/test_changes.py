@@ -19,6 +19,7 @@ from faceloom.builder.changes import (
     suggest_rebuild_command,
 )
 from faceloom.builder.forecast.work import list_unknown_costs
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary import advice
@@ -30,7 +31,6 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.table import list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.takedown.erasure.outputs import BuildOutputs
 from tests.lean import load_lean
 
 CPUS = ClusterHardware([{"CPU": 2}])

@@ -12,10 +12,10 @@ import pytest
 from faceloom.builder.steps import export as _exporting
 from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.exports.clips.cutter import ClipCutter
-from faceloom.exports.record import RECORD
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.people import SCHEMA, mark_chosen_people, write_people
 from tests.duplicates.copied_videos import ids, video
 from tests.exports import coded_footage
@@ -76,7 +76,7 @@ def prompts(out):
             rows = [{"caption": data.decode()}]
         elif path.suffix == ".jsonl":
             rows = map(json.loads, data.decode().splitlines())
-        elif path.suffix == ".json" and name not in (RECORD, "faceloom-places.json"):
+        elif path.suffix == ".json" and name not in (EXPORT_RECORD_NAME, "faceloom-places.json"):
             rows = json.loads(data) if data.startswith(b"[") else [json.loads(data)]
         for row in rows:
             file = next((row[key] for key in ("video", "video_path", "file_path", "target_video") if key in row), path)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.steps.audit_page import find_build_export
 from faceloom.errors import UserError
 from faceloom.exports import mirror as _mirror
@@ -16,7 +17,6 @@ from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.storage.location import location
-from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.findings import Request
 from tests.duplicates.copied_videos import built, ids, video
 from tests.e2e.command import faceloom

@@ -21,8 +21,9 @@ from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.card.card import update_card
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.ingest.sidecars.folders import read_small_file
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.captions import read_captions
 from faceloom.storage.location import location
 from faceloom.text.caption_checks import find_caption_problem
@@ -245,7 +246,7 @@ def exported(here, tmp_path, trainer):
     dataset_of(tmp_path, clips=[replace(clip, path=str(tmp_path / "source.mp4")) for clip in here.clips])
     here.build()
     export(here.dataset, out := tmp_path / "export", trainer, 5)
-    read_record(out).model_copy(update={"complete": True}).write(out / RECORD)
+    read_record(out).model_copy(update={"complete": True}).write(out / EXPORT_RECORD_NAME)
     return out
 
 

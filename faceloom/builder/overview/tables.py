@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.overview.ranking import rank_samples
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import SCHEMA, fragment_path, read_outcome_fragments
@@ -37,7 +38,6 @@ from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 logger = getLogger(__name__)
 

@@ -17,13 +17,14 @@ import pyarrow.parquet as pq
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import CAPTION
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.names import ALL_PEOPLE, normalise_person_name
 from faceloom.people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.people import get_former_face_tracks, has_person_choice, read_people
 from faceloom.shards.side_tables.reviewed_people import revert_review
 
@@ -42,10 +43,10 @@ def inherit_export_target(request: BuildRequest) -> BuildRequest:
     Without this, the export would keep the people who are no longer chosen. The request is returned unchanged if there
     is no export, or if that has its own caption, filter, frame rate or pairs.
     """
-    if not request.person or request.target or not (request.export / RECORD).is_file():
+    if not request.person or request.target or not (request.export / EXPORT_RECORD_NAME).is_file():
         return request
 
-    # ``RECORD`` is the file in which an export stores its options, and ``CAPTION`` is the default caption.
+    # ``EXPORT_RECORD_NAME`` is the file in which an export stores its options, and ``CAPTION`` is the default caption.
     record = read_record(request.export)
     is_build_export = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
     return replace(request, target=record.trainer) if is_build_export else request

@@ -17,11 +17,12 @@ from faceloom.curation.manifest.folders.unsuffixed import has_ambiguous_suffix, 
 from faceloom.curation.manifest.listing_config import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.ingest.corpora.folder import entries_of_tree
 from faceloom.ingest.corpora.table import FOLDER, LIST
 from faceloom.ingest.manifest_builder import ingest
 from faceloom.ingest.tree import Tree, absolute, read_tree
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.overwrite_guard import has_columns
@@ -118,9 +119,11 @@ def folder_entries(root: Path) -> Iterator[Entry]:
     """
     # An export is recognised by its record file, so collect the files of that name. A key is a path relative to `root`.
     # An export that is `root` itself is not excluded.
-    tree = read_tree(root, annotation=lambda name: name == RECORD)
+    tree = read_tree(root, annotation=lambda name: name == EXPORT_RECORD_NAME)
     export_prefixes = tuple(
-        key.removesuffix(RECORD) for key in tree.annotations if key != RECORD and _is_export_record(tree.path(key))
+        key.removesuffix(EXPORT_RECORD_NAME)
+        for key in tree.annotations
+        if key != EXPORT_RECORD_NAME and _is_export_record(tree.path(key))
     )
     return entries_of_tree(
         replace(tree, videos=tuple(key for key in tree.videos if not key.startswith(export_prefixes)))

@@ -20,6 +20,7 @@ from faceloom.audit.page.displayable_samples import ExportLookup
 from faceloom.audit.page.rules.tried_changes import TriedChange, write_tried_changes
 from faceloom.audit.page.template import render
 from faceloom.builder.changes import format_rebuild_command, recover_recipe
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import cache_time_breakdown
 from faceloom.curation.stored_settings import recorded_config
@@ -36,7 +37,6 @@ from faceloom.shards.side_tables.measures import MEASURES_FOLDER, catalogue_meas
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
 from faceloom.storage.whole_files import map_blocks, read_bytes
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 _CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
 

@@ -18,6 +18,7 @@ from faceloom.builder.clip_format import choose_clip_format
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.sources.list_changes import Relisting
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing
+from faceloom.curation.manifest.taken_down import write_manifest_without
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.notes import plan_notes
@@ -122,8 +123,6 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
         # `read_takedown_keys` returns the keys by which footage that was taken down is recognised. It is false if there
         # are none.
         if taken_down := read_takedown_keys(plan.out):
-            from faceloom.takedown.erasure.build_files import write_manifest_without
-
             write_manifest_without(plan.original_manifest, taken_down, request.manifest)
             return
         with plan.original_manifest.file.open("rb") as manifest_file:

@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from rich.console import Console
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest, ExportOptions
 from faceloom.builder.result import ExportSummary
 from faceloom.builder.setup import BuildSetup
@@ -32,7 +33,7 @@ from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.outcomes import committed_blocks, exported_clips, read_outcomes
 from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.refusal_cleanup import remove_export_on_refusal
 from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
@@ -56,9 +57,9 @@ from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.storage.urls import is_remote
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 def make_precutter(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
@@ -86,7 +87,9 @@ def make_precutter(request: BuildRequest, options: ExportOptions | None, config:
 
     # Each clip comes with a video of its drawn landmarks. The lines must be as thick as those in an existing export.
     if "control" in target.parts:
-        export_record = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
+        export_record = (
+            read_record(request.export) if read_bytes_if_exists(request.export / EXPORT_RECORD_NAME) else None
+        )
         target = replace(
             target, thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
         )

@@ -12,10 +12,11 @@ from faceloom.builder.person.query import suggest_new_build
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.shards.decisions.stills import STILLS_NAME, get_stills_per_person, read_stills
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.inventory import has_file
 
 MAX_STILLS_PER_PERSON = 1000
@@ -29,7 +30,7 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
         raise UserError(f"--stills {stills!r}: pass the number of images per person, from 0 to {MAX_STILLS_PER_PERSON}")
     if not stills:
         return
-    export_record = read_record(request.export) if (request.export / RECORD).is_file() else None
+    export_record = read_record(request.export) if (request.export / EXPORT_RECORD_NAME).is_file() else None
     trainer = request.target or (export_record.trainer if export_record else None)
     if trainer is None or not target_of(trainer, None).takes_stills:
         stills_trainers = ", ".join(name for name, target in TARGETS.items() if target.takes_stills)

@@ -18,6 +18,7 @@ from faceloom.builder.changes import (
     replace_config,
     resolve_recipe_config,
 )
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
@@ -29,7 +30,6 @@ from faceloom.shards.contents.lookup import LedgerRowFinder
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.shards.side_tables.receipts import read_takedown_keys
-from faceloom.takedown.erasure.outputs import BuildOutputs
 
 
 @dataclass(frozen=True)

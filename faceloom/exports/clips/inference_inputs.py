@@ -22,7 +22,7 @@ from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import head_boxes, render_window
 from faceloom.errors import UserError
 from faceloom.exports.clips.landmarks import MAX_GAP_S, write_control
-from faceloom.exports.record import RECORD, ExportRecord, read_record
+from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.host.messages.plural import pluralize
 from faceloom.landmarks.face_reader import FaceReader
@@ -31,6 +31,7 @@ from faceloom.landmarks.mediapipe.block_means import block_means
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 from faceloom.landmarks.retargeting.travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.smoothing import smooth
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.whole_files import replacement, write_atomic
@@ -122,12 +123,12 @@ def _read_export_record(export_or_build: Path) -> ExportRecord:
     """Read the record of an export, given its folder or that of its build. Raise :class:`UserError` if there is none."""
     try:
         for folder in (export_or_build, export_or_build / "export"):
-            if read_bytes_if_exists(folder / RECORD) is not None:
+            if read_bytes_if_exists(folder / EXPORT_RECORD_NAME) is not None:
                 return read_record(folder)
     except OSError as error:
         raise UserError(f"--like {export_or_build}: cannot read this path: {error.strerror or error}") from None
     raise UserError(
-        f"--like {export_or_build}: there is no {RECORD}; pass an export, or a build that was made with --for"
+        f"--like {export_or_build}: there is no {EXPORT_RECORD_NAME}; pass an export, or a build that was made with --for"
     )
 
 

@@ -12,10 +12,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.storage import find_files, open_file, read_bytes_if_exists
 from faceloom.exports.targets.rows import Fault, Row
 from faceloom.shards.dataset import SHARD_FOLDER
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, ClipShard, read_clip_shards
 
 
@@ -27,7 +28,7 @@ def check_shards(out: Path) -> Iterator[Row]:
         UserError: If the export is unfinished, or if a file exists but cannot be read.
     """
     shards = read_clip_shards(out).shards
-    record = read_record(out) if read_bytes_if_exists(out / RECORD) else None
+    record = read_record(out) if read_bytes_if_exists(out / EXPORT_RECORD_NAME) else None
     if record and not record.complete:
         raise UserError(f"{out} is unfinished; rerun the command that created it")
     yield from _check_set(out, shards)

@@ -22,7 +22,7 @@ from faceloom.curation.manifest.listing_config import RAW_ADVICE, RAW_SUFFIXES
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.sidecars.folders import CAPTION, INFO_JSON_SUFFIX, SUBTITLE_SUFFIXES, FootageFolders
 from faceloom.shards.dataset import RECORD_NAME
-from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME as RECORD
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.photos import PHOTO_SUFFIXES, is_photo
 from faceloom.storage.archives.names import is_archive
 
@@ -190,7 +190,7 @@ class UnusedFiles:
 def _is_output_folder(folder: str, names: list[str], folders: Mapping[str, list[str]]) -> bool:
     """Return whether a folder is a dataset or an export that Faceloom has written."""
     return (RECORD_NAME in names and f"{folder}/ledger" in folders) or (
-        RECORD in names and f"{folder}/outcomes" in folders
+        EXPORT_RECORD_NAME in names and f"{folder}/outcomes" in folders
     )
 
 

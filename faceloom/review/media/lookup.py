@@ -31,7 +31,7 @@ from faceloom.curation.pipeline import curated_source
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
-from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE, ClipPart, Target
 from faceloom.exports.tars.tars import read_packed_file
 from faceloom.exports.updates.recut import find_exported_twins
@@ -46,6 +46,7 @@ from faceloom.shards.decisions.places import (
     iter_ledger_fragments,
 )
 from faceloom.shards.decisions.stills import STILL_FILE, STILLS_FOLDER
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.index import LayerIndex, read_field, read_index
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables import analysis, receipts
@@ -348,14 +349,16 @@ class MediaLookup:
         if (export := self.job.export) is None:
             return None
         clip_id: str = self.row["clip_id"]
-        target = _read_export_target(export, read_file_version(export / RECORD))
+        target = _read_export_target(export, read_file_version(export / EXPORT_RECORD_NAME))
         if target is not None and part not in target.parts:
             return None
         if (file := self._fetch_exported_file(export, target, part, clip_id, self.job.item.block)) is None:
             # The export may have the sample under the id of its earlier version, its "twin". The export's record is
             # written again when clips have been added, so its version also shows when the missing file may have
             # appeared.
-            twin = _read_exported_twins(self.job.dataset, export, self._record_version(export / RECORD)).get(clip_id)
+            twin = _read_exported_twins(
+                self.job.dataset, export, self._record_version(export / EXPORT_RECORD_NAME)
+            ).get(clip_id)
             return self._fetch_exported_file(export, target, part, twin["clip_id"], twin["part"]) if twin else None
         return file
 
@@ -373,7 +376,7 @@ class MediaLookup:
         # This format packs its clips into tars (shards). Until they are packed, they are loose files, which are tried
         # next.
         if target is not None and target.packed:
-            self._record_version(export / RECORD)
+            self._record_version(export / EXPORT_RECORD_NAME)
             if data := read_packed_file(export, block, clip_id, part):
                 (local_copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
                 return local_copy

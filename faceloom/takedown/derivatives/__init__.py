@@ -1,7 +1,7 @@
 """Extend a takedown to the exports, datasets and training runs that were made from its datasets.
 
-``takedown.py`` plans and carries out the whole takedown. ``discovery.py`` locates the derivatives, ``reach.py`` decides
-which of them are cleaned, and ``runs.py`` finds the samples that a training run has used.
+``takedown.py`` plans and carries out the whole takedown. ``faceloom/lineage/discovery.py`` locates the derivatives,
+and ``reach.py`` decides which of them are cleaned.
 
 A *derivative* is anything that was made from a dataset. Here, an *entry* is the file in the dataset's ``derivatives/``
 folder that records one. These are the kinds:

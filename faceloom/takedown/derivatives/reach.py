@@ -7,25 +7,25 @@ the derivative was made from, unless that no longer exists. Several backups may 
 only one of them, or it could lose clips that an older backup lacks.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
-from faceloom.shards.side_tables.receipts import read_receipts
-from faceloom.storage.whole_files import remove_files, resolve
-from faceloom.takedown.derivatives.discovery import (
+from faceloom.lineage.discovery import (
     LocatedDerivative,
     find_derivatives,
     find_folder_kind,
-    find_held_out,
     find_own_export,
     locate_derivative,
 )
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
+from faceloom.shards.side_tables.receipts import read_receipts
+from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
+from faceloom.storage.whole_files import file_names, remove_files, resolve
 
 _AHEAD_PROBLEM = (
     "it contains clips that are unknown to {}; add the newer dataset to the command, or add this export, which "
@@ -110,7 +110,7 @@ class TakedownReach:
         held_out_paths = [
             held_out_path
             for root in self.datasets
-            for held_out_path in find_held_out(root, self._load_record(root))
+            for held_out_path in _find_held_out(root, self._load_record(root))
             if held_out_path not in self._named_paths
         ]
         self.datasets += held_out_paths
@@ -195,3 +195,18 @@ class TakedownReach:
             if derivative.origin not in known_origins:
                 self.derivatives.append(derivative)
                 self._new_locations.append((derivative, None))
+
+
+def _find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
+    """Yield the path of the held-out (validation) half that was split off when the repack ``root`` was made, if it is
+    still there.
+    """
+    # A repack that holds out some people writes them to a sibling folder, and records the same settings in both.
+    repack_settings = record.config.get("repacked_from", {})
+    if repack_settings.get("hold_out_people") is not None:
+        held_out_path = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
+        if (
+            RECORD_NAME in file_names(held_out_path)
+            and DatasetRecord.load(held_out_path).config.get("repacked_from") == repack_settings
+        ):
+            yield held_out_path

@@ -24,12 +24,15 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from faceloom.builder.outputs import BuildOutputs
 from faceloom.errors import UserError
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.record import read_record
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.discovery import LocatedDerivative
 from faceloom.lineage.registration import adopt_derivatives
+from faceloom.lineage.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.format.layer_files import list_stored_layers, parse_shard_name
@@ -46,12 +49,9 @@ from faceloom.shards.side_tables.receipts import (
 from faceloom.storage.archives.index import remove_indexes
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import file_sizes, remove_files, resolve
-from faceloom.takedown.derivatives.discovery import LocatedDerivative
 from faceloom.takedown.derivatives.reach import TakedownReach
-from faceloom.takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom.takedown.erasure.build_files import lease_export, remove_taken_down
 from faceloom.takedown.erasure.layer_blocks import load_usable_layers
-from faceloom.takedown.erasure.outputs import BuildOutputs
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
 from faceloom.takedown.findings import DatasetFindings, Request
 from faceloom.takedown.links import AffectedFiles, find_links, is_left

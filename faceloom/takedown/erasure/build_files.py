@@ -1,18 +1,16 @@
 """Remove what was taken down from the files that a build wrote beside its dataset.
 
 These are the manifest, the audit page, the export with its clips and stills, and sometimes a sheet of faces.
-``outputs.py`` finds them, and the dataset's receipts say what they must lose.
+:class:`BuildOutputs` finds them, and the dataset's receipts say what they must lose.
 """
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import chain
 from pathlib import Path
 
-import pyarrow as pa
-
-from faceloom.curation.manifest.clips import Manifest, open_manifest, record_batches, write_batches
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.builder.outputs import BuildOutputs
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.manifest.taken_down import iter_remaining_batches, write_manifest_without
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.stills import list_stills
@@ -23,13 +21,9 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
-from faceloom.shards.side_tables.receipts import TakedownKeys, read_receipts, read_takedown_keys
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import remove_files
-from faceloom.takedown.erasure.outputs import BuildOutputs
-
-_MANIFEST_BATCH_ENTRIES = 4096
-"""The number of entries that are read from a manifest at a time."""
 
 
 @contextmanager
@@ -81,7 +75,7 @@ def remove_taken_down(outputs: BuildOutputs, *, changed: bool) -> Iterator[str]:
             manifest = open_manifest(outputs.manifest)
             taken_down = read_takedown_keys(outputs.dataset)
             if num_removed := manifest.clips - sum(
-                len(batch) for batch in _iter_remaining_batches(manifest, taken_down)
+                len(batch) for batch in iter_remaining_batches(manifest, taken_down)
             ):
                 write_manifest_without(manifest, taken_down, outputs.manifest)
                 yield f"{outputs.manifest}: {pluralize(num_removed, 'entry', 'entries')} removed"
@@ -132,20 +126,3 @@ def _is_outdated(dataset: Path, page: Path) -> bool:
         dataset / RECEIPTS_FOLDER / receipt_path.name for receipt_path in read_receipts(dataset) if receipt_path.files
     )
     return any(page.stat().st_mtime <= receipt_path.stat().st_mtime for receipt_path in receipt_paths)
-
-
-def write_manifest_without(manifest: Manifest, taken_down: TakedownKeys, path: Path) -> None:
-    """Write ``manifest`` to ``path`` without the entries that were taken down. If no entry is left, delete ``path``
-    instead.
-    """
-    batches = _iter_remaining_batches(manifest, taken_down)
-    if (first_batch := next(batches, None)) is None:
-        remove_files([path])
-    else:
-        write_batches(chain([first_batch], batches), path)
-
-
-def _iter_remaining_batches(manifest: Manifest, taken_down: TakedownKeys) -> Iterator[pa.RecordBatch]:
-    """Return an iterator over batches of the manifest's entries that were not taken down."""
-    clips = chain.from_iterable(manifest.blocks(_MANIFEST_BATCH_ENTRIES))
-    return record_batches(clip for clip in clips if not is_video_taken_down(clip, taken_down))

@@ -10,7 +10,6 @@ from pathlib import Path
 from faceloom.audit.page.page_identity import is_page_of
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.errors import UserError
-from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import (
     AUDIT_NAME,
@@ -20,6 +19,7 @@ from faceloom.shards.format.build_folder import (
     PEOPLE_SHEET_NAME,
     is_people_sheet,
 )
+from faceloom.shards.format.export_origin import ExportOrigin
 from faceloom.storage.urls import is_remote
 
 
@@ -78,7 +78,7 @@ def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
         UserError: If remote storage fails for a reason other than a missing file or missing permissions.
     """
     try:
-        return read_record(folder).is_from_dataset(record)
+        return ExportOrigin.load(folder).is_from_dataset(record)
     except UserError, FileNotFoundError, PermissionError:
         return False
     except OSError as error:

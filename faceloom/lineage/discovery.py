@@ -14,18 +14,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.record import RECORD, read_record
 from faceloom.host.messages.commands import format_command, quote_path
 from faceloom.lineage.originals import list_original_states, list_state_ids
 from faceloom.lineage.ownership import UnknownOwnerError, find_other_owner, read_source_entries
 from faceloom.lineage.registration import find_repacks, list_run_sources
+from faceloom.lineage.runs import find_run_samples
 from faceloom.lineage.uses import RUN_RECORD_FILE
 from faceloom.shards.contents.new_dataset import is_unfinished_dataset
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
     DATASET_FOLDER,
     EXPORT_FOLDER,
+    EXPORT_RECORD_NAME,
 )
+from faceloom.shards.format.export_origin import ExportOrigin
 from faceloom.shards.side_tables.derivatives import (
     DERIVATIVES_FOLDER,
     Derivative,
@@ -34,10 +36,8 @@ from faceloom.shards.side_tables.derivatives import (
     read_derivative,
     register_derivative,
 )
-from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names, read_bytes, remove_files, resolve
-from faceloom.takedown.derivatives.runs import find_run_samples
 
 _ORPHAN_PROBLEM = "its dataset no longer exists, so a takedown cannot clean it; delete it"
 _UNFINISHED_PROBLEM = (
@@ -169,7 +169,7 @@ def locate_derivative(
                     is_ahead = (
                         entry.kind == "export"
                         and not entry.through
-                        and bool(read_record(path).find_stale_blocks(record))
+                        and bool(ExportOrigin.load(path).find_stale_blocks(record))
                     )
                     return LocatedDerivative(root, entry, path, is_ahead=is_ahead)
         path = location(entry.path)
@@ -241,26 +241,11 @@ def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDeriva
         yield LocatedDerivative(root, derivative.entry, export, problem) if derivative.is_gone else derivative
 
 
-def find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
-    """Yield the path of the held-out (validation) half that was split off when the repack ``root`` was made, if it is
-    still there.
-    """
-    # A repack that holds out some people writes them to a sibling folder, and records the same settings in both.
-    repack_settings = record.config.get("repacked_from", {})
-    if repack_settings.get("hold_out_people") is not None:
-        held_out_path = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
-        if (
-            RECORD_NAME in file_names(held_out_path)
-            and DatasetRecord.load(held_out_path).config.get("repacked_from") == repack_settings
-        ):
-            yield held_out_path
-
-
 def find_folder_kind(folder: Path) -> Kind | None:
     """Return ``export`` or ``run`` if ``folder`` is one of these. Return None for a dataset, and for anything else."""
     with suppress(OSError):  # Whoever opens the folder later reports the error.
         if RECORD_NAME not in (names := file_names(folder)):
-            return "export" if RECORD in names else "run" if RUN_RECORD_FILE in names else None
+            return "export" if EXPORT_RECORD_NAME in names else "run" if RUN_RECORD_FILE in names else None
     return None
 
 
@@ -315,7 +300,7 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
 
     # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
     if entry.kind == "export":
-        return read_record(path).is_from_dataset(record) or entry.through is not None
+        return ExportOrigin.load(path).is_from_dataset(record) or entry.through is not None
     if entry.kind == "unfinished":
         return is_unfinished_dataset(path)
     if entry.kind == "evaluation":
