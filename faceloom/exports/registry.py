@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from importlib import import_module
 
+from faceloom.builder.trainer_names import list_target_names
 from faceloom.errors import UserError
 from faceloom.exports.targets.target import Target
 from faceloom.exports.trainers import models
-from faceloom.exports.trainers.table import list_target_names
 
 
 def _load_targets() -> dict[str, Target]:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from faceloom.builder.trainer_names import TRAINERS
 from faceloom.errors import UserError
 from faceloom.exports import registry as targets
 from faceloom.exports import trainers as _trainers
@@ -18,7 +19,6 @@ from faceloom.exports.checks.folder_check import check
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.control import add_control_videos
-from faceloom.exports.trainers.table import TRAINERS
 from tests.exports import coded_footage, export_updates
 from tests.exports.writing import write_lists
 

@@ -1,7 +1,8 @@
 """One module for each third-party trainer that ``--for`` supports. CONTRIBUTING.md explains how to add one.
 
-``table.py`` lists the trainers, and ``models.py`` has the requirements of the models that several of them share. Each
-trainer's module ends with ``TARGETS``: a ``Target`` (``targets/target.py``) for each of the trainer's models.
+``faceloom/builder/trainer_names.py`` lists the trainers, and ``models.py`` has the requirements of the models that several
+of them share. Each trainer's module ends with ``TARGETS``: a ``Target`` (``targets/target.py``) for each of the
+trainer's models.
 
 A target's ``Loader`` (``targets/loader.py``) describes how the trainer reads data. Its texts, like the second argument
 of a ``Fault``, complete the sentence "the trainer ..." in the reports of ``--check``, each for one kind of fault. A

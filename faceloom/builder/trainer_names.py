@@ -1,6 +1,6 @@
 """The names of the supported trainers and their models.
 
-Every command's help reads this module, so it does not import the trainers' modules.
+The help of ``build`` lists them, so they are known without :mod:`faceloom.exports`.
 """
 
 TRAINERS = {
@@ -17,7 +17,7 @@ TRAINERS = {
     "webdataset": (),
 }
 """Maps each trainer to the models that it supports besides its default one. Each trainer has a module of its name in
-this folder, with underscores for hyphens.
+``faceloom/exports/trainers/``, with underscores for hyphens.
 """
 
 
