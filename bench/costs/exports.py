@@ -15,8 +15,8 @@ import time
 from pathlib import Path
 
 from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.storage.transfers import StorageConfig
 
@@ -24,7 +24,7 @@ from faceloom.storage.transfers import StorageConfig
 def measure(dataset: Path, trainer: str, size: str) -> str:
     """One line of the result."""
     with tempfile.TemporaryDirectory() as out:
-        plan = prepare(dataset, Path(out), trainer, None, CAPTION, size=size)
+        plan = prepare(dataset, Path(out), trainer, ExportOptions(size=size))
         how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
         cutter = ClipCutter(str(dataset), out, *how)
         clip = next(clip for _, clips in plan.blocks_left() for clip in clips)

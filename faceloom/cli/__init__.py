@@ -69,7 +69,7 @@ _COMMANDS_BY_PANEL = {
         "landmarks": "landmarks:group",
     },
     "Manage and export a dataset": {
-        "export-clips": "shards:commands",
+        "export-clips": "export_clips:commands",
         "shards": "shards:group",
         "people": "people:commands",
         "takedown": "takedown:commands",

@@ -21,23 +21,19 @@ from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
 from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.kept_samples import KeptSampleReader
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.record import EXPORT_REVISION, ExportRecord, read_record
 from faceloom.exports.references.candidates import ReferenceChooser
-from faceloom.exports.references.voices import validate_voice_references
 from faceloom.exports.reframing import ExportCrops
-from faceloom.exports.registry import target_of
 from faceloom.exports.resuming import list_export_files, reconcile_record
 from faceloom.exports.selection.condition import choose_clips, selects_excluded_footage
 from faceloom.exports.selection.left_out import ExportExclusions
 from faceloom.exports.selection.quota import ExportClipChoice
-from faceloom.exports.selection.silence import validate_silent_share
-from faceloom.exports.split import ExportSplit, resolve_held_out_fraction, split_export
+from faceloom.exports.split import ExportSplit, split_export
 from faceloom.exports.states import ExportSide
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.suitability import explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
-from faceloom.exports.targets.control import add_control_videos, parse_control
-from faceloom.exports.targets.frames import Frames
 from faceloom.exports.targets.shapes import frames_of, resolve_export_crops, window_seconds
 from faceloom.exports.targets.target import SKELETON_PARTS, Target
 from faceloom.exports.updates.edits import is_moved
@@ -54,7 +50,6 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_RECORD_NAME
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people_of_samples import has_people
@@ -195,24 +190,7 @@ class ExportPlan:
                 yield block, [replace(clip, candidates=candidates.get(clip.clip_id)) for clip in clips]
 
 
-def prepare(
-    dataset: AnyPath,
-    out: AnyPath,
-    trainer: str,
-    frames: Frames | None,
-    caption: str,
-    fps: int | None = None,
-    pairs: AnyPath | None = None,
-    where: str | None = None,
-    size: str | None = None,
-    framing: str | None = None,
-    selection: SampleQuota | None = None,
-    other_voices: bool = False,
-    voice_references: bool = False,
-    control: str | Sequence[str] | None = None,
-    silent_share: float | None = None,
-    hold_out_people: float | None = None,
-) -> ExportPlan:
+def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions) -> ExportPlan:
     """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
     An existing export is first updated with the dataset's takedowns, left-out clips and captions. It loses the clips that
@@ -220,19 +198,6 @@ def prepare(
 
     Args:
         trainer: The name that ``--for`` takes.
-        frames: The length or lengths of the clips, ``"auto"``, ``"take"``, or None for the default.
-        caption: The caption for clips that have none.
-        pairs: The table that ``faceloom pairs`` wrote, for models that learn from pairs.
-        where: A SQL condition on the columns of the ledger. Only clips that meet it are exported.
-        size: The value of ``--size``.
-        framing: The value of ``--framing``.
-        selection: Limits on the exported clips. Those that an earlier run chose stay chosen.
-        other_voices: Whether a model that trains on audio also gets clips with a voice other than their person's.
-        voice_references: Whether each clip comes with its person's voice from another clip.
-        control: The names of the control videos to draw from each clip's landmarks.
-        silent_share: The maximum fraction of clips that show a person who is silent or listens.
-        hold_out_people: The approximate fraction of the clips that go to a validation list, or to tars of their own, and
-            share no person with the others. An existing export keeps its value if this is None.
 
     Raises:
         UserError: If an option is invalid, the model needs pairs and none are passed, the dataset is unfinished, its
@@ -241,64 +206,45 @@ def prepare(
     """
     dataset = find_dataset(dataset)
     out = location(out)
-    pairs = None if pairs is None else location(pairs)
     with apply_takedowns_on_refusal(dataset, out):
-        control = parse_control(control)
-        target = add_control_videos(trainer, target_of(trainer, fps), control)
-        refuse_unpaired(trainer, target, pairs)
-        held_out_fraction = resolve_held_out_fraction(hold_out_people, trainer, target)
-        if hold_out_people is None and EXPORT_RECORD_NAME in list_export_files(out):
-            held_out_fraction = read_record(out).hold_out_people
+        target = options.make_target(trainer)
+        refuse_unpaired(trainer, target, options.pairs)
+        existing = read_record(out) if EXPORT_RECORD_NAME in list_export_files(out) else None
+        if existing is not None:
+            options = options.inherit(existing, "export-clips")
         base = DatasetRecord.load_complete(dataset)
         refuse_missed_takedowns(dataset, base)
-        drivers = Drivers(pairs) if target.paired and pairs is not None else None
         config = recorded_config(base.config)
-        if voice_references:
-            validate_voice_references(trainer, dataset, config)
-        if silent_share is not None:
-            validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
+        options = options.validate(trainer, dataset, config)
+        drivers = Drivers(location(options.pairs)) if target.paired and options.pairs is not None else None
 
-        lengths = resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
-        reason = explain_unsuitable_dataset(trainer, target, config, lengths, is_default_length=not frames)
-        if reason and not read_bytes_if_exists(out / EXPORT_RECORD_NAME):
+        lengths = resolve_export_lengths(trainer, target, options.frames, config, window_seconds(config))
+        reason = explain_unsuitable_dataset(trainer, target, config, lengths, is_default_length=not options.frames)
+        if reason and existing is None:
             raise UserError(reason)
-        if (
-            not frames
-            and lengths[1:]
-            and read_bytes_if_exists(out / EXPORT_RECORD_NAME)
-            and not read_record(out).shorter
-        ):
-            # Released versions exported only the longest length for DiffSynth-Studio and for S2V, and such an export
-            # must resume.
+        if not options.frames and lengths[1:] and existing is not None and not existing.shorter:
+            # An export of a single length stays one, although the default for this dataset is several.
             lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
-        crops = resolve_export_crops(target, size, framing, config.export, lengths)
+        crops = resolve_export_crops(target, options.size, options.framing, config.export, lengths)
         if crops is not None:
             target.trainer.validate_buckets(lengths, crops.sizes)
-        if not caption.strip():
-            raise UserError(
-                "--caption is empty, and some trainers fail on an empty caption; remove the option, or pass some text"
-            )
-
-        record = ExportRecord(
-            dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
-        ).with_dataset_state(base)
-        record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
-        record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & SKELETON_PARTS)})
-        record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.uses_audio})
 
         # The export records where reference images come from if the dataset has a table of people, which says who is in
         # each sample, and so lets an image come from any block. A split needs these origins even without that table, to
         # keep each image on the side of its clip.
-        record = record.model_copy(update={"hold_out_people": held_out_fraction})
-        traces_images = "reference" in target.parts and (held_out_fraction is not None or has_people(dataset))
-        records_origins = voice_references or traces_images
-        record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
-        record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
-        record = record.model_copy(update={"licences": target.packed, "revision": EXPORT_REVISION})
-        if "control" in target.parts:
-            record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
-        if drivers is not None:
-            record = record.model_copy(update={"pairs": drivers.fingerprint})
+        traces_images = "reference" in target.parts and (options.hold_out_people is not None or has_people(dataset))
+        derived_values = {
+            "shorter": lengths[:-1],
+            "crops": crops,
+            "pairs": None if drivers is None else drivers.fingerprint,
+            "skeleton": bool(target.parts & SKELETON_PARTS),
+            "references": options.voice_references or traces_images,
+            "line_thickness": choose_thickness(crops.sizes if crops else ()) if "control" in target.parts else 0,
+            "licences": target.packed,
+            "revision": EXPORT_REVISION,
+        }
+        record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=options.caption)
+        record = record.with_dataset_state(base).model_copy(update=options.get_saved_values() | derived_values)
         return _make_plan(dataset, base, out, record, drivers, retry=True)
 
 

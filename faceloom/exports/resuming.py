@@ -8,8 +8,8 @@ from collections.abc import Collection
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord, read_record
-from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION
 from faceloom.exports.selection.condition import selects_excluded_footage
 from faceloom.exports.targets.frames import describe_lengths
 from faceloom.runtime.jobs.state import exclude_job_files
@@ -36,9 +36,9 @@ def describe_hold_out(record: ExportRecord) -> str:
 def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
 
-    The earlier record is updated with the requested caption, with the requested ``--silent-share`` if both records have
-    one, and with the dataset's current state. Its ``--where`` is replaced with the requested one only if it is now
-    refused, because it excludes a video by name but selects a duplicate of that video.
+    The earlier record is updated with the options that may change between runs, because the prompts and the clips are
+    updated to match, and with the dataset's current state. Its ``--where`` is replaced with the requested one only if
+    it is now refused, because it excludes a video by name but selects a duplicate of that video.
 
     Raises:
         UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
@@ -62,10 +62,8 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
             "takedown on the dataset, or choose another --out"
         )
 
-    # These two options may change between runs, because the prompts and the clips are updated to match.
-    existing = existing.model_copy(update={"caption": record.caption})
-    if None not in (existing.silent_share, record.silent_share):
-        existing = existing.model_copy(update={"silent_share": record.silent_share})
+    options = ExportOptions.from_record(record)
+    existing = options.adjust_record(existing)
     if existing.dataset != base.checksum and existing.is_from_dataset(base):
         existing = existing.with_dataset_state(base).model_copy(update={"complete": False})
 
@@ -99,25 +97,7 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
             if existing.crops != record.crops
             else ""
         )
-        options_text = f" where {existing.where}" if existing.where else " without --where" if record.where else ""
-        if existing.selection != record.selection:
-            options_text += f" with {existing.selection}" if existing.selection else " without caps or --take"
-        if existing.other_voices != record.other_voices:
-            options_text += " with --other-voices" if existing.other_voices else " without --other-voices"
-        if existing.voice_references != record.voice_references:
-            options_text += (
-                f" with {VOICE_REFERENCES_OPTION}"
-                if existing.voice_references
-                else f" without {VOICE_REFERENCES_OPTION}"
-            )
-        if existing.silent_share != record.silent_share:
-            options_text += f" with{'out' * (existing.silent_share is None)} --silent-share"
-        if existing.hold_out_people != record.hold_out_people:
-            options_text += f" {describe_hold_out(existing)}"
-        if existing.control != record.control:
-            options_text += (
-                f" with --control {','.join(existing.control)}" if existing.control else " without --control"
-            )
+        options_text = f" {conflicts}" if (conflicts := options.describe_conflicts(existing)) else ""
         raise UserError(
             f"{out} already contains a different export: {describe_lengths(existing.lengths)} frames for "
             f"{existing.trainer}{shape_text}{options_text}, or from a different version of the dataset; choose "

@@ -17,10 +17,10 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.display import outcome_lines
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.runner import ExportRunner
-from faceloom.exports.targets.target import CAPTION
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.schema import FRAMES
@@ -163,7 +163,7 @@ def _no_skeletons(monkeypatch):
 
 def export(dataset, trainer="folder", frames=9, **options):
     """The rows by their clip, and what is printed."""
-    plan = prepare(dataset, dataset.with_name("out"), trainer, frames, CAPTION, **options)
+    plan = prepare(dataset, dataset.with_name("out"), trainer, ExportOptions(frames, **options))
     if not plan.finished:
         InProcess(plan, lambda _: None).run({})
     rows = {row["clip_id"]: row for table in read_outcomes(plan.out, plan.num_blocks) for row in table.to_pylist()}

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from faceloom.exports.clips.takes import Cut
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.runner import ExportRunner
@@ -32,13 +33,13 @@ class Pretending(ExportRunner):
 
 def export(dataset, failing=(), **options):
     """The ids of the videos, and the message for each source."""
-    arguments = dataset, dataset.with_name("export"), "diffsynth", 17, "a person"
-    plan = prepare(*arguments, **options)
+    arguments = dataset, dataset.with_name("export"), "diffsynth", ExportOptions(17, caption="a person", **options)
+    plan = prepare(*arguments)
     if not plan.finished:
         runner = Pretending(plan, lambda _: None)
         runner.failing = failing
         runner.run({})
-    assert prepare(*arguments, **options).finished
+    assert prepare(*arguments).finished
     rows = [row for table in read_outcomes(plan.out, plan.num_blocks) for row in table.to_pylist()]
     videos = {path.stem for path in plan.out.rglob("*.mp4") if "dropped" not in path.parts}
     listed = (plan.out / "metadata.json").read_text()

@@ -5,10 +5,10 @@ import os
 import pytest
 
 from faceloom.exports.display import outcome_lines
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.runner import finish_without_cutting
-from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.jobs import lease
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.exports.coded_footage import InProcess
@@ -26,7 +26,7 @@ def _quick(monkeypatch):
 def export(dataset, out, trainer, frames=9, runner=InProcess, **options):
     """As a new process does it, with an empty scratch folder."""
     with attempts(StorageConfig(tries=1)):
-        plan = prepare(dataset, out, trainer, frames, CAPTION, **options)
+        plan = prepare(dataset, out, trainer, ExportOptions(frames, **options))
         if not finish_without_cutting(plan):
             runner(plan, lambda _: None).run({})
         return "\n".join(outcome_lines(plan, read_outcomes(out, plan.num_blocks)))

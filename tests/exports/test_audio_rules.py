@@ -11,6 +11,7 @@ from faceloom.config import values
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.exports.clips.takes import Cut
 from faceloom.exports.display import _format_reason_lines, outcome_lines
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.features.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
@@ -33,7 +34,7 @@ def built(tmp_path, *overrides):
 
 def exported(dataset, target, prompts=()):
     """Why each clip is left out, and what is printed if the first ones get these ``prompts``."""
-    plan = prepare(dataset, dataset.parent / target, target, None, "a person")
+    plan = prepare(dataset, dataset.parent / target, target, ExportOptions(caption="a person"))
     ((_, clips),) = plan.blocks_left()
     clips[: len(prompts)] = [replace(clip, caption=text) for clip, text in zip(clips, prompts, strict=False)]
     write_fragment(
@@ -66,7 +67,9 @@ def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):
     ],
 )
 def test_a_plain_build_is_corrected_to_the_frame_for_a_model_that_needs_it(tmp_path, trainer, setting, delays_ms):
-    ((_, clips),) = prepare(built(tmp_path, setting), tmp_path / "out", trainer, None, "a person").blocks_left()
+    ((_, clips),) = prepare(
+        built(tmp_path, setting), tmp_path / "out", trainer, ExportOptions(caption="a person")
+    ).blocks_left()
     assert [clip.audio_delay_ms for clip in clips] == delays_ms
 
 

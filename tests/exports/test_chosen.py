@@ -5,6 +5,7 @@ import pytest
 from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
 from faceloom.exports.clips.takes import Cut
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.shards.dataset import DatasetRecord
@@ -27,7 +28,12 @@ def dataset(tmp_path):
 def planned(dataset, where=None, **options):
     """Clips of one second."""
     out = dataset.with_name("export")
-    return prepare(dataset, out, "folder", 24, "a person", where=where, selection=parse_sample_quota(**options))
+    return prepare(
+        dataset,
+        out,
+        "folder",
+        ExportOptions(24, caption="a person", where=where, selection=parse_sample_quota(**options)),
+    )
 
 
 def finish(plan, blocks=None):
@@ -101,7 +107,7 @@ def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(datase
     with pytest.raises(UserError, match="less than one sample"):
         options(take="1s")
     begun = options(take="1h").as_arguments() | {"frames": 49}
-    prepare(dataset, tmp_path / "export", "musubi", caption="a person", **begun)
+    prepare(dataset, tmp_path / "export", "musubi", ExportOptions(caption="a person", **begun))
     assert options().selection == parse_sample_quota(take="60min")
     with pytest.raises(UserError, match="contains an export with --take 1h"):
         options(take="2h")

@@ -5,6 +5,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.exports import outcomes
 from faceloom.exports.clips.takes import Cut
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import plan_resumed_export, prepare
 from faceloom.runtime.failures import Failure
 from faceloom.shards.query.selection import parse_sample_quota
@@ -45,7 +46,8 @@ def test_a_copy_stands_in_for_a_better_clip_that_fails(tmp_path):
 
 @pytest.mark.parametrize(("failing", "tries_again"), [([CAMERA], False), ([CAMERA, OTHER], True)])
 def test_a_defect_is_no_verdict_while_nothing_is_exported(tmp_path, failing, tries_again):
-    arguments = built(tmp_path / "set", CAMERA, OTHER), tmp_path / "export", "diffsynth", 17, "a person"
+    options = ExportOptions(17, caption="a person")
+    arguments = built(tmp_path / "set", CAMERA, OTHER), tmp_path / "export", "diffsynth", options
     runner, failure = Pretending(prepare(*arguments), lambda _: None), Failure("cut", "TypeError", "it broke")
     runner._cut = lambda clip: Cut(clip, failure if clip.clip_id in ids(*failing) else None)
     runner.run({})

@@ -11,9 +11,9 @@ from faceloom.exports import runner as runner_module
 from faceloom.exports.clips import cutter as cutter_module
 from faceloom.exports.clips import takes
 from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import fragment_path, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.side_tables.analysis import EXPORT_TABLE, table_path, write_analysis
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.video.config import SampleVideoConfig
@@ -27,7 +27,7 @@ TIMES = np.arange(0, 4600, 40)
 def export(dataset, out, earlier=(), frames=5, track=(16000, 1), **options):
     """As a build does, in this process. Returns whether the clip was copied, and the files of clips."""
     plan, checksums = (
-        prepare(dataset, out, "musubi", frames, CAPTION),
+        prepare(dataset, out, "musubi", ExportOptions(frames)),
         ExportChecksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
@@ -117,7 +117,9 @@ def test_what_is_in_doubt_is_encoded_again(old, tmp_path, damage):
 
 
 def test_export_workers_get_the_storage_settings_of_their_build(tmp_path, monkeypatch):
-    runner = runner_module.ExportRunner(prepare(build(tmp_path), tmp_path / "export", "musubi", 5, CAPTION), print)
+    runner = runner_module.ExportRunner(
+        prepare(build(tmp_path), tmp_path / "export", "musubi", ExportOptions(5)), print
+    )
     monkeypatch.setattr(runner_module, "CutWorker", worker := Mock())
     with attempts(settings := StorageConfig(source_mib=9000)):
         runner._engine({"CPU": 2}).specs[0].create()

@@ -12,9 +12,9 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
-from faceloom.exports.targets.target import CAPTION
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
@@ -27,7 +27,7 @@ def test_the_pan_keeps_its_speed_from_frame_to_frame(tmp_path, even, steps_px):
     wall = cv2.resize(np.random.default_rng(0).integers(0, 255, (14, 24, 3), np.uint8), (WIDTH, HEIGHT))
     videos.write(tmp_path / "source.mp4", [np.roll(wall, 4 * at, axis=1) for at in range(120)], rate=24)
     dataset = dataset_of(tmp_path, steady(24), more={"framed": {"crop_xywh": CROP, "size": CROP[2:]}})
-    plan, export = prepare(dataset, tmp_path / "out", "diffsynth", 9, CAPTION), ExportConfig(even_steps=even)
+    plan, export = prepare(dataset, tmp_path / "out", "diffsynth", ExportOptions(9)), ExportConfig(even_steps=even)
     shapes = ExportCrops(export, lean(export=export))
     ((_, (clip,)),) = plan.blocks_left()
     ClipCutter(str(dataset), str(plan.out), plan.target, 9, StorageConfig(), shapes).cut(clip)

@@ -13,6 +13,7 @@ from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.exports.clips.faces import face_boxes
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION, SAMPLE_S
@@ -97,7 +98,7 @@ def test_windows_of_one_clip_take_each_others_reference(tmp_path):
     first, second = (clip.clip_id for clip in clips)
     dataset = dataset_of(tmp_path, clips=clips)
     ledger.write_fragment(dataset, 0, [Decision(clips[0], Kept()), Decision(clips[1], Kept(), of_clip=first)], "run")
-    ((_, kept),) = prepare(dataset, tmp_path / "out", "folder", 5, CAPTION).blocks_left()
+    ((_, kept),) = prepare(dataset, tmp_path / "out", "folder", ExportOptions(5)).blocks_left()
     assert [each.entries["reference.jpg"].member.partition(".")[0] for each in kept] == [second, first]
 
 
@@ -159,10 +160,10 @@ def test_for_any_other_trainer_all_files_of_a_clip_lie_side_by_side(tmp_path, au
 def test_only_a_folder_takes_another_rate(tmp_path):
     dataset = dataset_of(tmp_path)
     with pytest.raises(UserError, match="its model needs 16 frames per second"):
-        prepare(dataset, tmp_path / "out", "musubi", None, CAPTION, fps=24)
-    assert prepare(dataset, tmp_path / "out", "folder", None, CAPTION, fps=30).record.frames == 121
+        prepare(dataset, tmp_path / "out", "musubi", ExportOptions(fps=24))
+    assert prepare(dataset, tmp_path / "out", "folder", ExportOptions(fps=30)).record.frames == 121
     with pytest.raises(UserError, match="contains a different export"):
-        prepare(dataset, tmp_path / "out", "folder", 121, CAPTION, fps=31)
+        prepare(dataset, tmp_path / "out", "folder", ExportOptions(121, fps=31))
 
 
 @pytest.mark.parametrize(
@@ -187,7 +188,7 @@ def test_a_model_that_needs_more_than_a_sample_gets_the_longer_part_of_the_shot(
     longer = {"pts_s": [0.2, 5.24], "crop_xywh": list(CROP), "valid_x0x1": [0, 720]}
     short = dataset_of(tmp_path, times)
     with pytest.raises(UserError, match=r"maximum for this dataset is 65.*build FOOTAGE --for diffsynth --frames 81"):
-        prepare(short, tmp_path / "out", "diffsynth", 81, CAPTION)
+        prepare(short, tmp_path / "out", "diffsynth", ExportOptions(81))
     dataset = dataset_of(tmp_path, times, more={"longer": longer})
     DatasetRecord.load(dataset).model_copy(update={"config": {"window": {"longer_s": 5.0}}}).save(dataset)
     for frames, start in ((None, 200), (65, 400)):
@@ -208,11 +209,11 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path):
     out.mkdir()
     (out / "notes.txt").write_text("mine")
     with pytest.raises(UserError, match="exists and is not an export"):
-        prepare(dataset, out, "diffsynth", None, CAPTION)
+        prepare(dataset, out, "diffsynth", ExportOptions())
     (out / "notes.txt").unlink()
     export(dataset, out, frames=5)
     with pytest.raises(UserError, match="contains a different export: 5 frames for diffsynth"):
-        prepare(dataset, out, "musubi", 5, CAPTION)
+        prepare(dataset, out, "musubi", ExportOptions(5))
 
 
 @pytest.mark.parametrize(
@@ -225,13 +226,13 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path):
 )
 def test_what_no_trainer_can_use_is_refused(tmp_path, frames, caption, message):
     with pytest.raises(UserError, match=message):
-        prepare(dataset_of(tmp_path), tmp_path / "out", "nemo", frames, caption)
+        prepare(dataset_of(tmp_path), tmp_path / "out", "nemo", ExportOptions(frames, caption=caption))
 
 
 def test_what_was_taken_down_is_not_exported(tmp_path):
     clips = [Clip("set", name, str(tmp_path / "source.mp4")) for name in ("gone", "there")]
     dataset, out = dataset_of(tmp_path, clips=clips), tmp_path / "out"
-    first = prepare(dataset, out, "diffsynth", 5, CAPTION)
+    first = prepare(dataset, out, "diffsynth", ExportOptions(5))
     receipt = Receipt(
         when="2026-01-02T03:04:05Z",
         reason="",
@@ -249,7 +250,7 @@ def test_what_was_taken_down_is_not_exported(tmp_path):
 
     DatasetRecord.load(dataset).model_copy(update={"config_fingerprint": "other"}).save(dataset)
     with pytest.raises(UserError, match=r"taken down from .* on 2026-01-02; delete .*/out, which may still contain"):
-        prepare(dataset, out, "diffsynth", 5, CAPTION)
+        prepare(dataset, out, "diffsynth", ExportOptions(5))
 
 
 @pytest.mark.parametrize(("stored", "crf"), [({}, 13), ({"video": {"crf": 30, "preset": "medium"}}, 30)])

@@ -17,6 +17,7 @@ from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_file, find_exported_video
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import fragment_path, read_fragment
 from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
@@ -130,7 +131,7 @@ def test_a_prompt_with_words_is_what_cutting_would_give(tmp_path, footage, train
 def test_another_default_caption_rewrites_those_without_their_own(tmp_path, footage):
     dataset, out, (a, b, c) = three(tmp_path, footage)
     decide(dataset, "caption", a, text="mine")
-    assert prepare(dataset, out, "musubi", 9, "ohwx").finished
+    assert prepare(dataset, out, "musubi", ExportOptions(9, caption="ohwx")).finished
     assert (prompts(out), read_record(out).caption) == ({a: "mine", b: "ohwx", c: "ohwx"}, "ohwx")
 
 
@@ -167,7 +168,7 @@ def test_only_a_clip_that_has_no_files_is_cut(tmp_path, footage, cut):
 def test_a_clip_that_is_dropped_during_a_run_keeps_its_files(tmp_path, footage):
     dataset, out, (a, _, _) = three(tmp_path, footage)
     fragment_path(out, 1).unlink()
-    plan = prepare(dataset, out, "musubi", 9, CAPTION)
+    plan = prepare(dataset, out, "musubi", ExportOptions(9))
     decide(dataset, "drop", a)
     InProcess(plan, lambda _: None).run({})
     assert (a in for_trainer(out), find_exported_video(out, a)) == (False, out / f"dropped/videos/{a}.mp4")
@@ -352,12 +353,12 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "export"
     write_analysis(dataset, 0, [], b"")
     late = decide(dataset, "drop", samples[0].id)
-    InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, ExportChecksums.load(dataset)).run({})
+    InProcess(prepare(dataset, out, "musubi", ExportOptions(9)), lambda _: None, ExportChecksums.load(dataset)).run({})
     undo(dataset, late)
     decide(dataset, "drop", samples[1].id)
     assert sync_existing_export(dataset, None)[0] == f"{out}: 1 clip moved to dropped/, 1 cut"
     write_decisions(dataset, [])
-    plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
+    plan = prepare(dataset, tmp_path / "new", "musubi", ExportOptions(9))
     (runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, {dataset: out}))).run({})
     assert runner.copied == 3
 
@@ -395,7 +396,7 @@ def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, foo
     dataset, out, (old, *others) = three(tmp_path, footage)
     record, revision = DatasetRecord.load(dataset), Revision(replaced=(old,), parts=(0,))
     record.model_copy(update={"revisions": (revision,), "continues": (record.checksum,)}).save(dataset)
-    prepare(dataset, out, "musubi", 9, CAPTION)
+    prepare(dataset, out, "musubi", ExportOptions(9))
     assert old not in for_trainer(out)
     decide(dataset, "keep", old)
     for is_new in (False, True):

@@ -19,10 +19,10 @@ from faceloom.exports.clips.landmarks import MEASURED, ClipFaceTracker, write_la
 from faceloom.exports.clips.precut_placer import PrecutPlacer
 from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.clips.videos import ClipVideoWriter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.face_reader import FaceReader
@@ -65,7 +65,7 @@ def built(man, tmp_path_factory):
     record = write_dataset(root, [[decision]], {decision.clip: sample})
     record.model_copy(update={"config": config.model_dump(mode="json")}).save(root)
     with patch.dict(TARGETS, musubi=with_reference()):
-        plan = prepare(root, folder / "export", "musubi", FRAMES, CAPTION)
+        plan = prepare(root, folder / "export", "musubi", ExportOptions(FRAMES))
         ((_, (kept,)),) = plan.blocks_left()
 
     def cut(out, target=TARGET, earlier=NONE):

@@ -3,6 +3,7 @@
 import pytest
 
 from faceloom.audit.explain import explain
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.updates import writer
 from faceloom.shards.query.selection import parse_sample_quota
@@ -56,4 +57,6 @@ def test_a_run_that_dies_after_a_new_choice_is_made_up_for(tmp_path, monkeypatch
         with pytest.raises(ZeroDivisionError):
             export(choose(dataset, None), selection=selection)
     assert export(choose(dataset, ["bob"]), selection=selection)[0] == {*ids(BOB)}
-    assert prepare(dataset, tmp_path / "export", "diffsynth", 17, "a person", selection=selection).finished
+    assert prepare(
+        dataset, tmp_path / "export", "diffsynth", ExportOptions(17, caption="a person", selection=selection)
+    ).finished

@@ -18,10 +18,10 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.folders import exported_frames
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.shapes import resolve_lengths
-from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.schema import decode_field
@@ -87,10 +87,10 @@ def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_the
         "footage", tmp_path, recover_recipe(dataset, recipe.make_config())
     )
     with pytest.raises(UserError, match="contains a different export: 45, 53 or 81 frames"):
-        prepare(dataset, out, "musubi", 81, CAPTION)
+        prepare(dataset, out, "musubi", ExportOptions(81))
     # Together they last 6.125 s. As clips of 81 frames, only one would fit.
     assert (
-        prepare(dataset, tmp_path / "some", "musubi", None, CAPTION, selection=parse_sample_quota(take="7s")).samples
+        prepare(dataset, tmp_path / "some", "musubi", ExportOptions(selection=parse_sample_quota(take="7s"))).samples
         == 2
     )
 
@@ -168,5 +168,5 @@ def test_diffsynth_takes_several_lengths_and_its_export_of_one_goes_on(man, tmp_
     rows, told = export(dataset, tmp_path / "export", "diffsynth")
     assert ([row["frames"] for row in rows], "--num_frames 53" in told) == ([45, 53], True)
     assert [row.faults for row in check(tmp_path / "export", TARGETS["diffsynth"], (45, 53))] == [(), ()]
-    prepare(dataset, tmp_path / "released", "diffsynth", 53, CAPTION)
-    assert prepare(dataset, tmp_path / "released", "diffsynth", None, CAPTION).record.lengths == (53,)
+    prepare(dataset, tmp_path / "released", "diffsynth", ExportOptions(53))
+    assert prepare(dataset, tmp_path / "released", "diffsynth", ExportOptions()).record.lengths == (53,)

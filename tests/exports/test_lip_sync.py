@@ -28,11 +28,11 @@ from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clip_files import list_possible_files
 from faceloom.exports.clips.stabiliser import LandmarkSteadier
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.lists import write_all_lists
-from faceloom.exports.targets.target import CAPTION
 from faceloom.landmarks.landmarker import Box, Landmarker, landmarker_file
 from faceloom.landmarks.record import quantise
 from faceloom.landmarks.topology import UPPER_FACE
@@ -100,7 +100,7 @@ def read_grey(path):
 
 
 def update(dataset, out, trainer):
-    InProcess(prepare(dataset, out, trainer, None, CAPTION), lambda _: None).run({})
+    InProcess(prepare(dataset, out, trainer, ExportOptions()), lambda _: None).run({})
     return (out / "train.txt").read_text().splitlines()
 
 
@@ -244,9 +244,9 @@ def test_options_that_the_models_cannot_use_are_refused():
 
 def test_face_crops_and_ordinary_crops_are_never_mistaken_for_each_other(exports, tmp_path):
     dataset = shutil.copytree(exports[LATENTSYNC] / "dataset", tmp_path / "dataset")
-    other = prepare(dataset, tmp_path / "a", "folder", None, CAPTION, size="512x512", framing="close").shapes
+    other = prepare(dataset, tmp_path / "a", "folder", ExportOptions(size="512x512", framing="close")).shapes
     assert (other.export_config.face_share, other.matches_main_sizes) == (None, False)
-    crops = prepare(dataset, tmp_path / "b", "videox-fun:infinitetalk", None, CAPTION).record.crops
+    crops = prepare(dataset, tmp_path / "b", "videox-fun:infinitetalk", ExportOptions()).record.crops
     assert (crops.sizes[0], crops.framing) == ((832, 480), "auto")
 
 

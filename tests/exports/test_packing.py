@@ -16,6 +16,7 @@ from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_video
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS, target_of
 from faceloom.exports.targets.shapes import frames_of, resolve_lengths
@@ -219,7 +220,7 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
     for block in range(2):
         write_analysis(dataset, block, [], b"")
     for folder, earlier, copied in ((out, (), 0), (tmp_path / "new", (dataset, out), 3)):
-        plan = prepare(dataset, folder, "webdataset", 9, CAPTION, control="lip-mask")
+        plan = prepare(dataset, folder, "webdataset", ExportOptions(9, control="lip-mask"))
         (
             runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
         ).run({})

@@ -19,10 +19,10 @@ from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
 from faceloom.exports.clips.precutter import Precutter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.jobs import lease
 from faceloom.runtime.nodes.shutdown import disconnect
@@ -95,7 +95,7 @@ def from_source(make, tmp_path_factory):
 
 def export(root):
     """How many clips were cut from their source; and videos, captions, rows and checksums."""
-    plan, cut = prepare(root, out := root.with_name("export"), "musubi", 45, CAPTION), []
+    plan, cut = prepare(root, out := root.with_name("export"), "musubi", ExportOptions(45)), []
     runner = runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(root))
     how = plan.target, 45, StorageConfig(), plan.shapes, REUSABLE_FILES_SCHEMA.empty_table(), plan.max_repeated_share
 
@@ -190,14 +190,14 @@ def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, t
     monkeypatch.setitem(TARGETS, "musubi", SILENT)  # as the workers know it
     monkeypatch.setattr(runner_module, "_FEW_CLIPS", 0)
     root = make(tmp_path, blocks=3, target=SILENT)
-    plan = prepare(root, tmp_path / "export", "musubi", 45, CAPTION)
+    plan = prepare(root, tmp_path / "export", "musubi", ExportOptions(45))
     runner, resources = runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(root)), connect("local")
     try:
         with counting_calls() as calls:
             runner.run(resources)
         monkeypatch.setattr(runner_module, "_FEW_BLOCKS", 0)
         list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
-        plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
+        plan = prepare(mixed, mixed.with_name("export"), "musubi", ExportOptions(45))
         (again := runner_module.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)
     finally:
         disconnect()

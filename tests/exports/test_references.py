@@ -15,13 +15,13 @@ from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt, format_reference_prompt
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.states import LOST
-from faceloom.exports.targets.target import CAPTION
 from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.side_tables import worse_copies
@@ -52,7 +52,7 @@ _no_skeletons = coded_footage._no_skeletons
 
 
 def candidates(dataset, trainer="folder", kind="images", **options):
-    plan = prepare(dataset, dataset.with_name(kind), trainer, 9, CAPTION, **options)
+    plan = prepare(dataset, dataset.with_name(kind), trainer, ExportOptions(9, **options))
     clips = (clip for _, block in plan.blocks_left() for clip in block)
     return {clip.clip_id: [(each.sample, each.proximity) for each in getattr(clip.candidates, kind)] for clip in clips}
 
@@ -248,7 +248,7 @@ def test_a_dropped_sample_is_nobodys_reference_even_if_it_was(tmp_path, footage,
     decide(dataset, "drop", dropped.source, sample=dropped.id)
     rows, _ = export(dataset)
     assert (rows[dropped.id]["message"], shown(image)) == ("was dropped in review", ("a", 0, WIDE))
-    assert prepare(dataset, tmp_path / "out", "folder", 9, CAPTION).finished
+    assert prepare(dataset, tmp_path / "out", "folder", ExportOptions(9)).finished
 
 
 def test_a_clip_that_is_cut_again_loses_the_latents_of_its_earlier_voice(tmp_path, footage):
@@ -269,7 +269,7 @@ def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, 
         own = Sample("a")
         dataset, out = dataset_of(tmp_path / name, footage, [own, other]), tmp_path / name / "out"
         write_analysis(dataset, 0, [], b"")
-        plan = prepare(dataset, out, "folder", 9, CAPTION)
+        plan = prepare(dataset, out, "folder", ExportOptions(9))
         runner = InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
         runner.run({})
         assert (runner.copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
@@ -296,13 +296,13 @@ def test_without_people_a_voice_is_from_the_same_track(tmp_path, footage):
 def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
     dataset = dataset_of(tmp_path, footage, [Sample("a")])
     with pytest.raises(UserError, match="only with --for musubi:h3 and ltx2, not with ai-toolkit:ltx2"):
-        prepare(dataset, tmp_path / "export", "ai-toolkit:ltx2", 9, CAPTION, voice_references=True)
-    prepare(dataset, tmp_path / "export", "ltx2", 9, CAPTION)
+        prepare(dataset, tmp_path / "export", "ai-toolkit:ltx2", ExportOptions(9, voice_references=True))
+    prepare(dataset, tmp_path / "export", "ltx2", ExportOptions(9))
     with pytest.raises(UserError, match=r"contains a different export: .* without --voice-references"):
-        prepare(dataset, tmp_path / "export", "ltx2", 9, CAPTION, voice_references=True)
+        prepare(dataset, tmp_path / "export", "ltx2", ExportOptions(9, voice_references=True))
     DatasetRecord.load(dataset).model_copy(update={"config": {}}).save(dataset)
     with pytest.raises(UserError, match="--measure speaker"):
-        prepare(dataset, tmp_path / "new", "ltx2", 9, CAPTION, voice_references=True)
+        prepare(dataset, tmp_path / "new", "ltx2", ExportOptions(9, voice_references=True))
     for target, words in ((None, "pass --for TRAINER"), ("musubi", "not with musubi")):
         request = BuildRequest(footage, tmp_path / "new", target, voice_references=True)
         with pytest.raises(UserError, match=f"--voice-references.* {words}"):
@@ -376,4 +376,4 @@ def test_an_image_has_the_licence_of_its_clip_also_after_a_correction(tmp_path, 
     second = export_with("CC0-1.0", "CC-BY-NC-4.0", "CC-BY-NC-4.0")
     assert second == {"a": "a", "b": "c", "c": "c"}
     assert read_record(out).revision == 2
-    assert prepare(dataset, out, "folder", 9, CAPTION).finished
+    assert prepare(dataset, out, "folder", ExportOptions(9)).finished

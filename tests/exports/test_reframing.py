@@ -12,9 +12,9 @@ from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import with_measures
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
-from faceloom.exports.targets.target import CAPTION
 from faceloom.video.config import SampleVideoConfig
 from tests.exports.drawings import has_thick_lines
 from tests.exports.numbered_footage import export
@@ -108,9 +108,9 @@ def test_a_new_crop_leaves_out_a_sign_only_if_that_costs_nothing(man, tmp_path):
 
 
 def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):
-    prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224")
+    prepare(paper, tmp_path / "out", "musubi", ExportOptions(5, size="128x224"))
     with pytest.raises(UserError, match=r"export: 5 frames for musubi \(128×224; wide\)"):
-        prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224", framing="close")
+        prepare(paper, tmp_path / "out", "musubi", ExportOptions(5, size="128x224", framing="close"))
 
 
 def test_a_measure_gets_the_landmarks_of_the_frames_that_it_sees(upright, task_file, tmp_path):
@@ -167,7 +167,7 @@ def test_a_build_refuses_what_the_model_cannot_take_before_any_work(run, tmp_pat
 
 def test_a_new_export_has_thin_lines_in_upright_clips_and_a_begun_one_keeps_its_own(paper, tmp_path):
     options = {"size": "480x832", "control": "landmarks"}
-    record = prepare(paper, tmp_path / "begun", "musubi", 5, CAPTION, **options).record
+    record = prepare(paper, tmp_path / "begun", "musubi", ExportOptions(5, **options)).record
     record.model_copy(update={"line_thickness": 0}).write(tmp_path / "begun/export.json")
     for name in ("new", "begun"):
         export(paper, tmp_path / name, "musubi", 5, **options)
@@ -175,7 +175,7 @@ def test_a_new_export_has_thin_lines_in_upright_clips_and_a_begun_one_keeps_its_
 
 
 def test_a_begun_export_keeps_the_encoding_of_its_release(paper, tmp_path):
-    record = prepare(paper, tmp_path / "begun", "musubi", 5, CAPTION, size="128x224").record
+    record = prepare(paper, tmp_path / "begun", "musubi", ExportOptions(5, size="128x224")).record
     former_crops = record.crops.model_copy(update={"video": SampleVideoConfig(preset="medium", crf=14)})
     record.model_copy(update={"crops": former_crops}).write(tmp_path / "begun/export.json")
     assert "video" not in json.loads((tmp_path / "begun/export.json").read_text())["crops"]  # as 0.7.0 wrote it

@@ -12,8 +12,8 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
 from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
 from faceloom.storage.transfers import StorageConfig
@@ -70,7 +70,7 @@ def test_real_speech_whose_sync_was_never_measured_ends_within_one_frame(tmp_pat
 
 def test_a_delay_that_the_plan_has_found_moves_the_audio(tmp_path):
     dataset, flash_s = built_for_takes(tmp_path, FLASHHEAD, 3)
-    plan = prepare(dataset, tmp_path / "out", FLASHHEAD, None, CAPTION)
+    plan = prepare(dataset, tmp_path / "out", FLASHHEAD, ExportOptions())
     ((_, (clip,)),) = plan.blocks_left()
     cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes)
     cutter.cut(replace(clip, audio_delay_ms=-70))

@@ -6,8 +6,8 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from tests.exports.numbered_footage import export, two_people
 from tests.exports.writing import follow_takedowns
@@ -39,7 +39,7 @@ def test_an_earlier_export_loses_the_clips_that_she_drives(tmp_path, released):
         path = out / "outcomes/part-00000.parquet"
         pq.write_table(pq.read_table(path).replace_schema_metadata(), path)
     take([dataset])
-    assert not prepare(dataset, out, PAIRED, 5, CAPTION, pairs=pairs).done
+    assert not prepare(dataset, out, PAIRED, ExportOptions(5, pairs=pairs)).done
     assert [each.parent for each in out.rglob("*.mp4")] == [out / "dropped/target"]  # the other person's own
     assert not (out / "triplets.jsonl").read_text().strip()
 

@@ -20,10 +20,10 @@ from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.folders import exported_frames
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.schema import get_audio_start_s
@@ -106,7 +106,7 @@ def test_takes_follow_a_review_and_a_takedown(tmp_path):
     out = tmp_path / "export"
 
     def update():
-        InProcess(prepare(dataset, out, INFINITETALK, None, CAPTION), lambda _: None).run({})
+        InProcess(prepare(dataset, out, INFINITETALK, ExportOptions()), lambda _: None).run({})
         return read_rows(out)
 
     (row,) = update()
@@ -147,7 +147,7 @@ def test_a_take_is_not_held_in_memory_during_curation(tmp_path):
 def test_a_dataset_of_takes_gives_other_trainers_their_usual_length_and_generic_targets_takes(tmp_path):
     dataset, _ = built_for_takes(tmp_path, INFINITETALK, 5)
     lengths = {
-        trainer: prepare(dataset, tmp_path / trainer, trainer, None, CAPTION, size="96x64").record.lengths
+        trainer: prepare(dataset, tmp_path / trainer, trainer, ExportOptions(size="96x64")).record.lengths
         for trainer in ("ltx2", "folder", "webdataset")
     }
     assert lengths == {"ltx2": (121,), "folder": tuple(range(63, 721)), "webdataset": tuple(range(65, 721, 8))}
@@ -160,7 +160,7 @@ def test_takes_are_refused_where_they_cannot_be_made_or_used(tmp_path):
         BuildRecipe(S2V, 152).make_config()
     for trainer in (S2V, "folder"):
         with pytest.raises(UserError, match=f"clips of 4 s.*--for {trainer} --frames take"):
-            prepare(dataset_of(tmp_path), tmp_path / "out", trainer, "take", CAPTION)
+            prepare(dataset_of(tmp_path), tmp_path / "out", trainer, ExportOptions("take"))
 
 
 def test_a_plain_dataset_gives_whole_samples_and_s2v_gets_them_only_on_request(tmp_path):
@@ -171,15 +171,15 @@ def test_a_plain_dataset_gives_whole_samples_and_s2v_gets_them_only_on_request(t
     assert outcome["frames"] == 101, told
     assert "--video_sample_n_frames=81 " in told
     with pytest.raises(UserError, match=r"needs clips of 153 frames.*--frames 64"):
-        prepare(dataset, tmp_path / "b", S2V, None, CAPTION)
+        prepare(dataset, tmp_path / "b", S2V, ExportOptions())
     with pytest.raises(UserError, match="needs clips of 153 frames"):
         BuildRequest(tmp_path, tmp_path / "plain", S2V).make_export_options(BuildRecipe().make_config())
     assert not (tmp_path / "b").exists()
     assert "needs 153 frames" in export(dataset, tmp_path / "b", S2V, 8)[1]
 
     # This is the export that released versions made by default. It resumes.
-    prepare(dataset, tmp_path / "c", S2V, 64, CAPTION)
-    assert prepare(dataset, tmp_path / "c", S2V, None, CAPTION).record.lengths == (64,)
+    prepare(dataset, tmp_path / "c", S2V, ExportOptions(64))
+    assert prepare(dataset, tmp_path / "c", S2V, ExportOptions()).record.lengths == (64,)
 
 
 def test_a_time_limit_counts_a_take_as_no_longer_than_the_dataset_allows(tmp_path):
@@ -187,7 +187,7 @@ def test_a_time_limit_counts_a_take_as_no_longer_than_the_dataset_allows(tmp_pat
     dataset = dataset_of(tmp_path, clips=[Clip("set", "talk", source, t0_s=index / 10) for index in range(3)])
     config = BuildRecipe(overrides=["window.longer_s=5"]).make_config()
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
-    plan = prepare(dataset, tmp_path / "out", INFINITETALK, None, CAPTION, selection=parse_sample_quota(take="11s"))
+    plan = prepare(dataset, tmp_path / "out", INFINITETALK, ExportOptions(selection=parse_sample_quota(take="11s")))
     assert plan.samples == 2
 
 
@@ -207,7 +207,7 @@ def test_the_recipe_of_a_build_is_recovered(tmp_path, trainer, frames):
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(config := recipe.make_config())}).save(
         dataset
     )
-    prepare(dataset, tmp_path / "export", trainer, frames, CAPTION)
+    prepare(dataset, tmp_path / "export", trainer, ExportOptions(frames))
     recovered = recover_recipe(dataset, config)
     assert (recovered.frames, recovered.overrides) == (frames, [])
     assert read_record(tmp_path / "export").target.are_takes(read_record(tmp_path / "export").lengths) == (frames != 80)
@@ -226,9 +226,9 @@ def test_an_earlier_build_without_sync_resumes_as_it_was_and_its_rebuild_has_syn
     assert store_config(BuildRecipe("webdataset").make_config(stored_settings=values(earlier))) == store_config(earlier)
     dataset = dataset_of(tmp_path)
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(earlier)}).save(dataset)
-    prepare(dataset, tmp_path / "export", "webdataset", 97, CAPTION)
+    prepare(dataset, tmp_path / "export", "webdataset", ExportOptions(97))
     with pytest.raises(UserError, match=r"without measuring lip sync.*--reuse"):
-        prepare(dataset, tmp_path / "speech", "ltx2", None, CAPTION)
+        prepare(dataset, tmp_path / "speech", "ltx2", ExportOptions())
     recipe = recover_recipe(dataset, earlier)
     for rebuild in (recipe, override_recipe(recipe, "ltx2")):
         assert resolve_recipe_config(rebuild, earlier).sound.fix_sync

@@ -17,6 +17,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.exports.clips.takes import Cut
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.features.columns.table import join_table
@@ -232,14 +233,14 @@ def test_a_repack_selects_by_the_columns_and_carries_them(scored, tmp_path, run)
 
 def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same_condition(scored, scores, tmp_path):
     def planned(where):
-        return prepare(scored, tmp_path / "out", "folder", 5, "a person", where=where)
+        return prepare(scored, tmp_path / "out", "folder", ExportOptions(5, caption="a person", where=where))
 
     plan = planned("sharp")
     blocks = dict(plan.blocks_left())
     assert {block: [clip.clip_id for clip in clips] for block, clips in blocks.items()} == {0: [IDS[0]], 1: [IDS[4]]}
     write_fragment(plan.out, 0, [Cut(clip) for clip in blocks[0]])
     assert (planned("sharp").samples, planned("sharp").samples_done) == (2, 1)
-    with pytest.raises(UserError, match=r"contains a different export: .* where sharp"):
+    with pytest.raises(UserError, match=r"contains a different export: .* with --where sharp"):
         planned(None)
     scores.write_text(scores.read_text().replace("False", "True"))
     join_table(scored, scores, replace=True)

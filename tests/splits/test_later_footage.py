@@ -14,6 +14,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.features.columns.table import join_table
 from faceloom.managing.repack import repack
@@ -61,7 +62,7 @@ def grown(dataset):
         lambda root: faceloom.open(root).samples(["exam"]),
         lambda root: faceloom.open([root]).samples(where=WHERE),
         lambda root: ask(root, 'SELECT clip_id FROM ledger WHERE "exam" IS NULL'),
-        lambda root: prepare(root, root.with_name("out"), "folder", 5, "a person", where=WHERE),
+        lambda root: prepare(root, root.with_name("out"), "folder", ExportOptions(5, caption="a person", where=WHERE)),
     ],
     ids=["repack", "where", "column", "mix", "sql", "export"],
 )

@@ -8,6 +8,7 @@ import pytest
 
 import faceloom
 from faceloom.errors import UserError
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.lineage.registration import adopt_derivatives
 from faceloom.managing.repack import repack
@@ -218,7 +219,7 @@ def test_a_repack_that_missed_a_takedown_is_neither_read_nor_copied(root, packed
         faceloom.open(packed).webdataset,
         faceloom.open([packed, unaffected]).samples,
         lambda: repack(packed, tmp_path / "again", 9),
-        lambda: prepare(packed, tmp_path / "clips", "diffsynth", 17, "a person"),
+        lambda: prepare(packed, tmp_path / "clips", "diffsynth", ExportOptions(17, caption="a person")),
     ):
         with pytest.raises(UserError, match=f"1 sample that was taken down from {root}"):
             use()

@@ -26,6 +26,7 @@ from faceloom.builder.result import ExportSummary
 from faceloom.builder.setup import BuildSetup
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
+from faceloom.exports import options as exports_options
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove_leftover_precuts
@@ -41,7 +42,6 @@ from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.frames import format_frames_option
-from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.repair import repair_export
 from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.host.messages.commands import quote_path
@@ -112,17 +112,10 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
         return ExportSummary(None, [*lines, *_describe_lag(request)])
     assert options is not None
 
-    # If a new export is refused before it has stored a clip, it is removed again. `CAPTION` is the default text for
-    # clips without a caption.
+    # If a new export is refused before it has stored a clip, it is removed again.
     with remove_export_on_refusal(request.dataset, request.export):
-        plan = prepare(
-            request.dataset,
-            request.export,
-            request.target,
-            caption=CAPTION,
-            pairs=request.pairs,
-            **options.as_arguments(),
-        )
+        export_options = exports_options.ExportOptions(pairs=request.pairs, **options.as_arguments())
+        plan = prepare(request.dataset, request.export, request.target, export_options)
         if not finish_without_cutting(plan):
             checksums = _load_checksums(setup)
             if num_copied := _cut_clips(plan, request.address, setup.console, checksums):

@@ -6,16 +6,17 @@ their absolute path and, where possible, a relative one.
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import committed_blocks
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.targets.shapes import resolve_export_crops
 from faceloom.exports.targets.sizes import format_sizes
-from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
@@ -101,25 +102,11 @@ def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record:
     )
 
     # The record has only a fingerprint of the video pairs and not their file, so the command gets a placeholder for it.
-    options: dict[str, object] = {
-        "--for": record.trainer,
-        "--out": out,
-        "--frames": record.target.format_lengths(record.lengths),
-        "--fps": record.fps,
-        "--size": size,
-        "--framing": framing,
-        "--caption": None if record.caption == CAPTION else record.caption,
-        "--where": record.where,
-        "--control": ",".join(record.control) or None,
-        "--silent-share": record.silent_share,
-        "--hold-out-people": record.hold_out_people,
-        "--pairs": record.pairs and "YOUR_PAIRS",
-        **({**record.selection.limits, "--seed": record.selection.seed} if record.selection else {}),
-    }
-    flags = ["--other-voices"] * record.other_voices + ["--voice-references"] * record.voice_references
-    return [
-        "export-clips",
-        dataset,
-        *(word for pair in options.items() if pair[1] is not None for word in pair),
-        *flags,
-    ]
+    options = replace(
+        ExportOptions.from_record(record),
+        frames=record.target.format_lengths(record.lengths),
+        size=size,
+        framing=framing,
+        pairs=record.pairs and "YOUR_PAIRS",
+    )
+    return ["export-clips", dataset, "--for", record.trainer, "--out", out, *options.format_arguments()]

@@ -20,6 +20,7 @@ from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.features.other_voices import describe_other_voices
@@ -195,7 +196,7 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
     pq.write_table(ledger.append_column("speaker_overlap_s", [[0.0, 0.0, 2.0, None]]), ledger_path(dataset, 0))
 
     def clips(target, out, **options):
-        plan = prepare(dataset, tmp_path / out, target, None, "a person", **options)
+        plan = prepare(dataset, tmp_path / out, target, ExportOptions(caption="a person", **options))
         ((_, kept),) = plan.blocks_left()
         return plan, kept
 
@@ -235,7 +236,9 @@ def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
     }.items():
         ledger = ledger.append_column(name, [cells])
     pq.write_table(ledger, ledger_path(dataset, 0))
-    ((_, kept),) = prepare(dataset, tmp_path / "out", "ltx2", None, "A face.", other_voices=True).blocks_left()
+    ((_, kept),) = prepare(
+        dataset, tmp_path / "out", "ltx2", ExportOptions(caption="A face.", other_voices=True)
+    ).blocks_left()
     assert [build_prompt("ltx2", clip.caption, clip.transcript) for clip in kept] == [
         'A face. The person says: "Hello"',
         "A face.",
