@@ -31,7 +31,6 @@ from faceloom.curation.manifest.listing_config import ListingConfig
 from faceloom.curation.manifest.sidecar_config import BesideConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.hands import Hands
-from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
 from faceloom.curation.measure.loading.own import (
     DeclaredMeasure,
     MeasureDeclaration,
@@ -39,6 +38,7 @@ from faceloom.curation.measure.loading.own import (
     get_measure_name,
 )
 from faceloom.curation.measure.occlusion_config import OcclusionConfig
+from faceloom.curation.measure.packaged import PACKAGED_MEASURES, PackagedMeasure, import_packaged_measure
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
 from faceloom.curation.motion.statistics import MotionConfig
@@ -54,7 +54,7 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.config import KEPT_MIB, SampleVideoConfig, VideoConfig
 from faceloom.weights.own import WeightsConfig
 
-DEFAULT_MEASURES = frozenset({"backlight", "company", "cover", "picture", "speaker"})
+DEFAULT_MEASURES = frozenset(name for name, row in PACKAGED_MEASURES.items() if row.is_default)
 """The packaged measures that a run has unless they are turned off."""
 DEFAULT_SOUND: Mapping[str, Any] = {"own_turns": True, "fix_sync": True, "max_unfixed_ms": 120.0}
 """What a run does with audio unless ``sound.measure`` is turned off."""
@@ -333,6 +333,11 @@ def list_packaged_measures(config: CurationConfig) -> set[str]:
     return config.measures.keys() - {declaration.name for declaration in declarations(config) if declaration.code}
 
 
+def import_packaged_measures(config: CurationConfig) -> dict[str, type[PackagedMeasure]]:
+    """Return the classes of the added measures that come with Faceloom, by name."""
+    return {name: import_packaged_measure(name) for name in list_packaged_measures(config) & PACKAGED_MEASURES.keys()}
+
+
 def added_measures(
     settings: Mapping[str, Mapping[str, Any]], given: Sequence[str | Measure | type[Measure]]
 ) -> dict[str, Measure]:
@@ -356,7 +361,7 @@ def added_measures(
 
     hint = f" (loaded: {', '.join(measures)})" if measures else ""
     for name in sorted(settings.keys() - measures.keys()):
-        if name not in BUILTIN_MEASURES:
+        if name not in PACKAGED_MEASURES:
             raise UserError(
                 f"the settings or the dataset refer to the measure {name}, which is not loaded{hint}; add --measure "
                 "FILE.py:CLASS, or in Python measures=[…]"

@@ -61,8 +61,8 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
 """The retired keys of each section, with the values that stand for today's algorithms."""
 
 _LAST_BUILD_HISTORY: Mapping[str, object] = {"fixes": 2}
-"""The section ``history`` of a build of 0.7.0. That release did not correct the landmarks of closed lips, and its
-measure ``backlight`` did not use the white of the eye.
+"""The section ``history`` of a build of 0.7.0. That release did not correct the landmarks of closed lips, and judged
+the light on a face without the white of the eye.
 """
 
 _EXACT_AUDIO_KEY = "exact_audio"

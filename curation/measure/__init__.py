@@ -1,8 +1,8 @@
 """Measures: plug-ins that compute statistics of a window, a few seconds of one face.
 
 ``base.py`` defines the interface, ``view.py`` defines what a measure can read, and ``layer.py`` is the base class of a
-user's own arrays. The other modules hold the measures that come with Faceloom, and their helpers. ``loading/`` loads a
-user's measure.
+user's own arrays. ``packaged.py`` lists the measures that come with Faceloom, and the other modules hold them and their
+helpers. ``loading/`` loads a user's measure.
 
 A measure is called with a ``Window``. During curation, that is a ``SourceWindow``, which is read from the source video.
 It begins at the frame ``start`` of its ``shot``, and its ``record`` holds the landmarks as fractions of the uncropped

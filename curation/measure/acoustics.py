@@ -6,13 +6,14 @@ from pydantic import Field
 from faceloom.curation.audio.acoustics import measure_bandwidth_hz, measure_snr_db
 from faceloom.curation.audio.music import read_weights, score_music
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import Window
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.weights.models import file_sha256
 
 
-class Acoustics(Measure):
+class Acoustics(PackagedMeasure):
     """A measure of whether there is music or noise behind the voice, and whether high frequencies are missing."""
 
     max_music: float | None = Field(None, ge=0, le=1)
@@ -33,6 +34,17 @@ class Acoustics(Measure):
         Limit("noisy", "snr_db", at_least="min_snr_db", says="the voice is only {} above the background"),
         Limit("narrow", "bandwidth_hz", at_least="min_bandwidth_hz", says="the audio reaches only {}"),
     )
+    displayed_meanings = {
+        "music": "confidence that the audio contains music, from 0 to 1",
+        "snr_db": "level of the audio above the background noise in its pauses, from -10 to 60",
+        "bandwidth_hz": "highest frequency in the audio, up to 8000",
+    }
+    displayed_reasons = {
+        "noisy": "the voice is only {} above the background noise",
+        "narrow": "the audio bandwidth is only {}",
+    }
+    window_inputs = ("others", "voice")
+    is_benchmarked = True
 
     def weight_hashes(self) -> list[str]:
         """Return the hash of the music detector's weights."""

@@ -3,7 +3,8 @@
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.topology import EYES
 
@@ -23,7 +24,7 @@ _SUBPIXEL_BITS = 4
 """The number of fractional bits in the outline of an eye, which may be only a few pixels high."""
 
 
-class Backlight(Measure):
+class Backlight(PackagedMeasure):
     """A measure of the light on the face. It reads the white of an eye, so that dark skin is not mistaken for dim light."""
 
     min_light: float | None = Field(70.0, ge=0, le=255)
@@ -31,7 +32,6 @@ class Backlight(Measure):
     eye if that is more."""
 
     name = "backlight"
-    # This text is part of a build's fingerprint. Users see the one in `curation/rules/descriptions.py`.
     statistics = {"light": ("levels", "95th percentile of the brightness in the middle of the face")}
     limits = (
         Limit(
@@ -42,6 +42,13 @@ class Backlight(Measure):
             label="face in the dark",
         ),
     )
+    displayed_meanings = {
+        "light": "brightness of the highlights in the face, or 1.5 times that of the white of an eye if that is more"
+    }
+    displayed_reasons = {"dark": "the face is underexposed: the light on it reaches only {}"}
+    window_inputs = ()
+    cache_tag = "eye whites"
+    is_benchmarked = True
 
     def __call__(self, window: Window) -> dict[str, float | None]:
         """Return the median light on the face in three frames, as the statistic ``light``."""

@@ -8,13 +8,14 @@ from collections.abc import Callable
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import SourceWindow, Window
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
+from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.curation.quality.config import DINO_FILE
 from faceloom.weights.models import file_sha256
 
 
-class Company(Measure):
+class Company(PackagedMeasure):
     """A measure of people behind the main person. It misses most of those who face the camera, as the main person does."""
 
     max_share: float | None = Field(0.02, ge=0, le=1)
@@ -34,6 +35,23 @@ class Company(Measure):
         ),
     )
     models = (DINO_FILE,)
+    displayed_meanings = {"share": "fraction of the crop that shows people in the background"}
+    displayed_reasons = {"people_behind": "people in the background cover {} of the crop"}
+    is_costly = True
+    is_benchmarked = True
+    has_optional_limits = False
+
+    @classmethod
+    def make_window_key(cls, window: SourceWindow, hash_shot: Callable[[Shot], str]) -> list[object]:
+        """Return a cache key for which the other people need not be tracked, unless they already are.
+
+        The result depends only on the crop, and on whether the shot has other people. They do not count if the face has
+        a panel to itself.
+        """
+        if not window.shot.is_alone and isinstance(window.others, list | tuple):
+            return super().make_window_key(window, hash_shot)
+        has_others = not window.shot.is_alone and bool(window.others)
+        return [hash_shot(window.shot), window.start, window.length, has_others, window.crop]
 
     def weight_hashes(self) -> list[str]:
         """Return the hashes of the DINOv2 model and of the linear classifier."""

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.curation.quality.config import DINO_FILE
 from faceloom.weights.models import file_sha256, model_path
@@ -23,7 +24,7 @@ _SAMPLING_INTERVAL_S = 0.75
 """The search starts with about one frame from each interval of this length."""
 
 
-class Cover(Measure):
+class Cover(PackagedMeasure):
     """A measure of occlusions of the mouth or the eyes, whether they pass by or stay for the whole take."""
 
     max_time_s: float | None = Field(0.1, ge=0)
@@ -48,6 +49,12 @@ class Cover(Measure):
         ),
     )
     models = (DINO_FILE,)
+    displayed_meanings = {"time_s": "time for which the mouth or eyes are covered"}
+    displayed_reasons = {"on_face": "the mouth or eyes are covered for {}"}
+    window_inputs = ()
+    is_costly = True
+    is_benchmarked = True
+    has_optional_limits = False
 
     def weight_hashes(self) -> list[str]:
         """Return the hashes of the DINOv2 model and of the weights that were fitted on its features."""

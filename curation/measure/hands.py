@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import model_path
 
@@ -45,7 +46,7 @@ mistaken for a hand stays below it, and so does a real hand in one frame out of 
 """
 
 
-class Hands(Measure):
+class Hands(PackagedMeasure):
     """A measure of how often a hand is in front of the face. Its settings are part of the section ``occlusion``."""
 
     hands: bool = False
@@ -73,6 +74,7 @@ class Hands(Measure):
         "hands": ("determines whether hands in front of the face are searched for", ("hand_share",)),
         "skim": ("determines in which frames hands are searched for", ("hand_share",)),
     }
+    window_inputs = ()
 
     @property
     def wanted_by(self) -> str | None:

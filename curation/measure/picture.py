@@ -12,7 +12,8 @@ import numpy as np
 from pydantic import Field
 from safetensors.numpy import load_file
 
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.shards.schema import HEIGHT
@@ -37,7 +38,7 @@ _MAX_DETAIL_OVERESTIMATE = 1.5
 """The model overestimates detail by less than this factor."""
 
 
-class Picture(Measure):
+class Picture(PackagedMeasure):
     """A measure of the quality of the face's pixels, whatever resolution and bitrate the file has."""
 
     min_light: float | None = Field(40.0, ge=0, le=255)
@@ -92,6 +93,24 @@ class Picture(Measure):
             label="face blurred or enlarged",
         ),
     )
+    displayed_meanings = {
+        "detail_px": "height of a sharp face with the same amount of detail",
+        "blur_px": "width of the finest detail before compression, with the face scaled to between 112 and 240 px",
+        "compression": "fraction of the face's structure that compression has changed, normalised to medium brightness",
+        "clear_px": "detail × exp(−compression), which is used to rank samples and duplicates",
+        "face_stretch": "aspect ratio of the face, relative to that of the average face",
+        "enlargement": "factor by which the whole video was upscaled, or 1 if no upscaling is detected",
+        "upscale": "480 px divided by the shorter side of an upscaled video's original",
+    }
+    displayed_reasons = {
+        "dark": "the image is too dark: its highlights reach only {}",
+        "enlarged": "the video was upscaled from a small original, which a sample would show at {} times its size",
+        "soft": "the face is blurred or upscaled: its finest detail is {} wide",
+    }
+    window_inputs = ("panel",)
+    runs_first = True
+    is_benchmarked = True
+    has_optional_limits = False
 
     def weight_hashes(self) -> list[str]:
         """Return the hash of the quality model, which comes with Faceloom."""

@@ -17,7 +17,8 @@ from pydantic import Field, model_validator
 from faceloom.curation.audio.lip_sync import MIN_GAIN, LipSync, lip_features, sound_features
 from faceloom.curation.audio.roles import TURNS_REVISION, is_silent_or_listening
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.speaker import measure_speaker_role
 from faceloom.curation.measure.turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
@@ -50,7 +51,7 @@ it.
 """
 
 
-class SoundConfig(Measure):
+class SoundConfig(PackagedMeasure):
     """The measure of speech and lip sync, with its settings. Videos without audio pass its limits, unless ``required``
     is set.
     """
@@ -143,6 +144,7 @@ class SoundConfig(Measure):
         "fix_sync": ("shifts the audio of samples, and rejects nothing", ()),
         "max_unfixed_ms": ("determines which offsets are corrected", ()),
     }
+    window_inputs = ("others", "voice")
 
     @property
     def wanted_by(self) -> str | None:

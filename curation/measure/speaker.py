@@ -20,7 +20,8 @@ from faceloom.curation.audio.roles import (
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.turns import SpeakerTurns, sum_moments_s
 from faceloom.curation.audio.voices import LipTrack, VoiceStates
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.turns import find_shot_turns
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_CORNER
@@ -34,7 +35,7 @@ _EYE_CORNER_DISTANCE_CM = 8.9
 """The distance between the outer corners of the eyes in the canonical face."""
 
 
-class Speaker(Measure):
+class Speaker(PackagedMeasure):
     """A measure of whether the person speaks, listens or is silent. It compares everybody's lips with the audio."""
 
     max_listening_s: float | None = Field(None, ge=0)
@@ -67,6 +68,16 @@ class Speaker(Measure):
         ),
     )
     models = (SPEECH_FILE,)
+    displayed_meanings = {
+        "speaking_s": "time for which the person speaks",
+        "listening_s": "time for which somebody else speaks and the person does not",
+        "overlap_s": "time for which the person and another visible person speak at once",
+        "role": "speaking, listening or silent; null if it cannot be determined",
+    }
+    window_inputs = ("others", "voice")
+    is_costly = True  # Other people are tracked only when this measure needs their lips.
+    is_benchmarked = True
+    has_optional_limits = False
 
     def weight_hashes(self) -> list[str]:
         """Return the hashes of the speech detector and of the lip-sync model."""

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from pydantic import Field
 
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import model_path
 
@@ -22,7 +23,7 @@ TEXT_LOOKS_PER_S = 1.0
 """How many frames per second are searched. One frame takes 0.4 to 0.8 s of CPU time."""
 
 
-class TextConfig(Measure):
+class TextConfig(PackagedMeasure):
     """The measure of text in the image, with its settings. It runs only if one of these settings is given."""
 
     look: bool = False
@@ -51,6 +52,7 @@ class TextConfig(Measure):
     )
     models = TEXT_FILES
     setting_effects = {"look": ("determines whether text is searched for", tuple(statistics))}
+    window_inputs = ("others", "crop")
 
     @property
     def wanted_by(self) -> str | None:

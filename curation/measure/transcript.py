@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import av
 import numpy as np
 from safetensors import SafetensorError, safe_open
 
@@ -21,10 +20,9 @@ from faceloom.curation.audio.roles import describe_other_voice
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.transcriber import LazyTranscriber, TranscriptionTools
 from faceloom.curation.audio.whisper import CHINESE_SCRIPT_PROMPTS, MODEL_KEY, Whisper, WhisperResult
-from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
-from faceloom.video.audio.voice_reader import iter_voice_blocks
 from faceloom.weights import hub
 from faceloom.weights.models import file_sha256, model_path
 from faceloom.weights.permissions import check_readable
@@ -41,7 +39,7 @@ _MAX_FULLY_TRANSCRIBED_S = 60.0
 """A shot that is longer than this, including its margins, is transcribed only around its windows."""
 
 
-class Transcription(Measure):
+class Transcription(PackagedMeasure):
     """A measure that transcribes the speech of each window, with its language and the time of each word."""
 
     model: str = CPU_MODEL
@@ -61,6 +59,11 @@ class Transcription(Measure):
     }
     models = (SPEECH_FILE,)
     uses_gpu = True
+    displayed_meanings = {
+        "text": "the transcript",
+        "language": "code of the spoken language",
+        "words": "JSON with the start and end time of each word in the source video",
+    }
 
     @property
     def memory_gib(self) -> float:  # type: ignore[override]
@@ -155,6 +158,10 @@ class Transcription(Measure):
         """Return the transcriber of ``shot``, which is created on first use, or None if the shot has no audio that can
         be decoded.
         """
+        import av
+
+        from faceloom.video.audio.voice_reader import iter_voice_blocks
+
         probed = shot.probed
 
         # Read mono audio from ``shot.voice_source``: the file, track and channel that have the voice.

@@ -14,7 +14,8 @@ from pydantic import BeforeValidator, Field, StringConstraints, field_validator
 from faceloom.config import Section
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import describe_encoder
-from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
 from faceloom.curation.measure.view import Window
 
@@ -57,7 +58,7 @@ DRAWN_FACE_PHRASE = Phrase(
 """The built-in phrase behind the statistic ``drawn``, which tells drawings and computer graphics from photographs."""
 
 
-class Words(Measure):
+class Words(PackagedMeasure):
     """A measure that scores one frame of each window against the user's phrases, and always for being a drawing or
     computer graphics.
     """
@@ -73,6 +74,7 @@ class Words(Measure):
     memory_gib = 4.0
     window_s = 30.0
     uses_gpu = True
+    window_inputs = ("others", "crop")
 
     @field_validator("phrases", mode="before")
     @classmethod

@@ -1,10 +1,11 @@
 """The descriptions of statistics that users see in ``explain``, the audit page and the manual.
 
-A statistic's own ``meaning`` is stored in the ledger's metadata, and that of a measure is part of a build's
-fingerprint. Those texts can never be reworded, so the displayed ones are kept here.
+A statistic's own ``meaning`` is stored in the ledger's metadata and can never be reworded, so the displayed texts are
+kept here. A packaged measure keeps those of its columns in its class.
 """
 
 from faceloom.curation.config import CurationConfig, declarations
+from faceloom.curation.measure.packaged import find_packaged_owner
 from faceloom.curation.rules.statistics import Statistic
 
 DESCRIPTIONS = {
@@ -89,27 +90,6 @@ DESCRIPTIONS = {
     "motion_score": "sum of the motion scores of head, mouth and expression, each capped at 1",
     "upscale": "output pixels per source pixel",
     "pad_share": "fraction of the output's width that is filled by black bars",
-    # The columns of Faceloom's optional measures.
-    "transcript_text": "the transcript",
-    "transcript_language": "code of the spoken language",
-    "transcript_words": "JSON with the start and end time of each word in the source video",
-    "speaker_speaking_s": "time for which the person speaks",
-    "speaker_listening_s": "time for which somebody else speaks and the person does not",
-    "speaker_overlap_s": "time for which the person and another visible person speak at once",
-    "speaker_role": "speaking, listening or silent; null if it cannot be determined",
-    "picture_detail_px": "height of a sharp face with the same amount of detail",
-    "picture_blur_px": "width of the finest detail before compression, with the face scaled to between 112 and 240 px",
-    "picture_compression": "fraction of the face's structure that compression has changed, normalised to medium brightness",
-    "picture_clear_px": "detail × exp(−compression), which is used to rank samples and duplicates",
-    "picture_face_stretch": "aspect ratio of the face, relative to that of the average face",
-    "picture_enlargement": "factor by which the whole video was upscaled, or 1 if no upscaling is detected",
-    "picture_upscale": "480 px divided by the shorter side of an upscaled video's original",
-    "acoustics_music": "confidence that the audio contains music, from 0 to 1",
-    "acoustics_snr_db": "level of the audio above the background noise in its pauses, from -10 to 60",
-    "acoustics_bandwidth_hz": "highest frequency in the audio, up to 8000",
-    "backlight_light": "brightness of the highlights in the face, or 1.5 times that of the white of an eye if that is more",
-    "company_share": "fraction of the crop that shows people in the background",
-    "cover_time_s": "time for which the mouth or eyes are covered",
 }
 """The displayed description of each ledger column whose stored meaning is not plain enough."""
 
@@ -120,4 +100,9 @@ def describe_statistic(statistic: Statistic, config: CurationConfig | None) -> s
         declared.code and statistic.name in map(declared.column_name, declared.statistics)
         for declared in declarations(config)
     )
-    return statistic.meaning if is_users_own else DESCRIPTIONS.get(statistic.name, statistic.meaning)
+    if is_users_own:
+        return statistic.meaning
+    if owner := find_packaged_owner(statistic.name):
+        measure_class, name = owner
+        return measure_class.displayed_meanings.get(name, statistic.meaning)
+    return DESCRIPTIONS.get(statistic.name, statistic.meaning)

@@ -5,29 +5,10 @@ from enum import StrEnum
 from functools import cache
 
 from faceloom.curation.measure.base import Limit
-from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
-from faceloom.curation.measure.loading.own import configure_measure
+from faceloom.curation.measure.packaged import find_packaged_owner
 
 _DISPLAY_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
 """The symbol that is displayed for a statistic's unit. Units that are not listed are displayed as they are."""
-_DISPLAYED_REASONS = {
-    "the picture is dark: its highlights reach {}": "the image is too dark: its highlights reach only {}",
-    "the video was enlarged from a small original, which a clip would show at {} times its size": (
-        "the video was upscaled from a small original, which a sample would show at {} times its size"
-    ),
-    "the face is blurred or enlarged: its finest detail is {} wide": (
-        "the face is blurred or upscaled: its finest detail is {} wide"
-    ),
-    "the face is in the dark: its highlights reach {}": "the face is underexposed: the light on it reaches only {}",
-    "the voice is only {} above the background": "the voice is only {} above the background noise",
-    "the audio reaches only {}": "the audio bandwidth is only {}",
-    "people in the background are found in {} of the crop": "people in the background cover {} of the crop",
-    "something hides mouth or eyes for {}": "the mouth or eyes are covered for {}",
-}
-"""The displayed form of some rejection messages of Faceloom's optional measures.
-
-The messages themselves are part of a build's fingerprint, so rewording them would prevent begun builds from resuming.
-"""
 
 
 class RuleCurve(StrEnum):
@@ -85,22 +66,32 @@ class RuleDisplay:
         # ``limit.rule`` and ``limit.statistic`` are names within the measure. A limit that was read from a dataset may
         # lack its label, so look that up in the code before making one up from the names.
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
-        reason = reword_reason(limit.says) or f"{prefix}{limit.statistic} is {{}}"
+        reason = _reword_reason(limit, prefix) or f"{prefix}{limit.statistic} is {{}}"
         return cls(label, reason, _DISPLAY_UNITS.get(unit, unit))
 
 
-def reword_reason(stored_reason: str) -> str:
-    """Return the rejection message to display for the one that a measure's limit declares."""
-    return _DISPLAYED_REASONS.get(stored_reason, stored_reason)
+def _reword_reason(limit: Limit, prefix: str) -> str:
+    """Return the rejection message to display for a limit. A user's measure keeps the wording that it declares."""
+    packaged_limit, displayed_reason = _find_packaged_limit(prefix + limit.rule)
+    return displayed_reason if packaged_limit and packaged_limit.says == limit.says else limit.says
 
 
-@cache
 def find_label(rule: str) -> str:
-    """Return the label of a rule of one of Faceloom's optional measures, or an empty string for any other rule.
+    """Return the label of a rule of a packaged measure, or an empty string for any other rule.
 
     These labels must be looked up in the code, because datasets do not record them.
     """
-    # Such a rule is named ``MEASURE_RULE``. Create that measure with its default settings, only to read its limits.
-    measure, _, name = rule.partition("_")
-    limits = configure_measure(measure, {}).limits if measure in BUILTIN_MEASURES else ()
-    return next((limit.label for limit in limits if limit.rule == name), "")
+    limit, _ = _find_packaged_limit(rule)
+    return limit.label if limit else ""
+
+
+@cache
+def _find_packaged_limit(rule: str) -> tuple[Limit | None, str]:
+    """Return the limit of a packaged measure that has this rule, and its displayed message, or else ``(None, "")``."""
+    if owner := find_packaged_owner(rule):
+        measure_class, name = owner
+        measure = measure_class()  # The limits may depend on the settings, so they are read from an instance.
+        for limit in measure.limits:
+            if limit.rule == name:
+                return limit, measure.describe_limit(limit)
+    return None, ""

@@ -16,15 +16,15 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.config import leaves, values
-from faceloom.curation.analysis.onlookers import OtherPeople
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, hash_inputs
 from faceloom.curation.analysis.store.tables import TRACKS_TABLE
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
-from faceloom.curation.config import CurationConfig, declarations, get_builtin_measures
+from faceloom.curation.config import CurationConfig, declarations, get_builtin_measures, import_packaged_measures
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.loading.own import LoadedMeasure
+from faceloom.curation.measure.packaged import PackagedMeasure, make_voice_key
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.stored_settings import store_measure_settings
 from faceloom.landmarks.topology import BELOW_NOSE_TIP
@@ -35,11 +35,6 @@ NOSE_LANDMARK = BELOW_NOSE_TIP
 """The index of the landmark on the nose, whose position tells the faces in a frame apart."""
 MAX_NOSE_DISTANCE = 0.05
 """Two results belong to the same face if their noses are at most this far apart in x and y, as a fraction of the frame."""
-_FIX_TAGS = {"backlight": "eye whites"}
-"""The addition to the cache key of each of Faceloom's measures whose results have changed since a release.
-
-Raising the measure's ``revision`` instead would change a build's fingerprint, and so refuse the builds of that release.
-"""
 
 
 @dataclass(frozen=True)
@@ -134,7 +129,8 @@ class _MeasureSpec:
     Attributes:
         identity: Everything that the measure's results depend on besides the window. It is part of the cache key.
         has_limits: Whether the measure declares any limits.
-        is_ours: Whether the measure comes with Faceloom. A user's measure may have the same name as one of those.
+        packaged_class: The measure's class if it comes with Faceloom. A user's measure may have the same name as one of
+            those.
     """
 
     name: str
@@ -142,7 +138,7 @@ class _MeasureSpec:
     has_limits: bool
     decides: bool
     """Whether any of its limits can fail with the configured thresholds."""
-    is_ours: bool
+    packaged_class: type[PackagedMeasure] | None
 
 
 @dataclass(frozen=True)
@@ -208,20 +204,22 @@ class StoredMeasure:
                 None if window.text_boxes is previous_boxes else window.text_boxes,
             )
 
-        # A measure in ``_FIX_TAGS`` has changed its results, which are therefore stored under a longer key. A result
-        # under the old key is used only without the footage, to read a dataset's analysis as it was made.
-        inputs = [self.kind.identity, self._get_window_key(window, _hash_shot)]
+        # A user's measure may read anything from the window, which is what the base class assumes.
+        measure_class = self.kind.packaged_class or PackagedMeasure
+        inputs = [self.kind.identity, measure_class.make_window_key(window, _hash_shot)]
+
+        # A result without the tag is used only without the footage, to read a dataset's analysis as it was made.
         unfixed_inputs = None
-        if self.kind.is_ours and self.name in _FIX_TAGS:
+        if measure_class.cache_tag:
             unfixed_inputs = inputs
-            inputs = [*inputs, _FIX_TAGS[self.name]]
+            inputs = [*inputs, measure_class.cache_tag]
 
         # The key includes a hash of the head poses. Without the footage, the store may have *adopted* a track from an
         # earlier release and fitted its poses again, which changes that hash. Faceloom's own measures do not read the
         # poses, so their results under the former hash are adopted too. A user's measure may read them, so its results
         # are not.
-        if self.kind.is_ours and self.store.list_adopted_results(TRACKS_TABLE):
-            former_inputs = [self.kind.identity, self._get_window_key(window, self._hash_shot_before_refit)]
+        if self.kind.packaged_class and self.store.list_adopted_results(TRACKS_TABLE):
+            former_inputs = [self.kind.identity, measure_class.make_window_key(window, self._hash_shot_before_refit)]
             self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
 
         try:
@@ -246,7 +244,7 @@ class StoredMeasure:
         """
         if not self._is_transcript:
             return None if self.ready is None else self.ready.find_word_spans(shot)
-        inputs = [self.kind.identity, shot.times_s, shot.fps, *_get_voice_source_key(shot)]
+        inputs = [self.kind.identity, shot.times_s, shot.fps, *make_voice_key(shot)]
         if self._cached_transcriber is not None:
             return self.store.record_result(SPEECH, inputs, self._cached_transcriber.find_word_spans(shot))
 
@@ -263,7 +261,7 @@ class StoredMeasure:
     @property
     def _is_transcript(self) -> bool:
         """Whether this is Faceloom's own ``transcript`` measure."""
-        return self.kind.is_ours and self.name == "transcript"
+        return self.kind.packaged_class is not None and self.name == "transcript"
 
     @cached_property
     def _cached_transcriber(self) -> LoadedMeasure | None:
@@ -278,38 +276,6 @@ class StoredMeasure:
         # ``using`` gives a copy of the measure that works with other loaded tools, here with the caching
         # ``transcribe``.
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=transcribe)))
-
-    def _get_window_key(self, window: SourceWindow, hash_shot: Callable[[Shot], str]) -> list[object]:
-        """Return the properties of ``window`` that this measure's result depends on, for use in the cache key.
-
-        The crop is left out for measures that ignore it, so that their results can be reused for every size and framing.
-        """
-        frames_key = [hash_shot(window.shot), window.start, window.length]
-
-        # These measures depend on neither the crop nor the audio. ``picture`` also depends on the face's panel, its
-        # rectangle in a split screen.
-        if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
-            return [*frames_key, window.shot.panel] if self.name == "picture" and window.shot.panel else frames_key
-
-        # ``company`` looks for people in the crop's background, and depends on whether the shot has other people. They
-        # do not count if the face has a panel to itself (``is_alone``).
-        if self.kind.is_ours and self.name == "company" and window.shot.is_alone:
-            return [*frames_key, False, window.crop]
-        if self.kind.is_ours and self.name == "company" and isinstance(window.others, OtherPeople):
-            # This avoids tracking the other people just for the key.
-            return [*frames_key, bool(window.others), window.crop]
-
-        # The remaining measures may read the other people's landmarks. All but ``text`` and ``words`` also depend on
-        # where the voice is read from.
-        audio_key = [*frames_key, [*map(hash_shot, window.others)]]
-        if not (self.kind.is_ours and self.name in ("text", "words")):
-            audio_key += _get_voice_source_key(window.shot)
-        if self.kind.is_ours and self.name in ("sound", "speaker", "acoustics"):
-            return audio_key
-
-        # Any other measure, such as a user's, may also read the crop, the durations of the exported clip and of a
-        # longer window around this one, and the delay that corrects the lip sync.
-        return [*audio_key, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
 
     def _hash_shot_before_refit(self, shot: Shot) -> str:
         """Return the hash that a shot had with the earlier build's head poses, or "" if that build did not track it."""
@@ -383,10 +349,13 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
                 *config.weights.hash_refits(*list_measure_weights(measure.name)),
             ]
             can_reject = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
-            yield _MeasureSpec(measure.name, identity, has_limits=True, decides=can_reject, is_ours=True)
+            yield _MeasureSpec(
+                measure.name, identity, has_limits=True, decides=can_reject, packaged_class=type(measure)
+            )
 
     # Added measures are plug-ins, from the user or from Faceloom. ``declared.code`` holds the hashes of a user's code,
     # and is empty for Faceloom's own.
+    packaged_classes = import_packaged_measures(config)
     for declared in declarations(config):
         measure_settings: dict[str, Any] = leaves(
             store_measure_settings(declared, config.measures.get(declared.name, {}))
@@ -401,7 +370,9 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
         can_reject = any(
             _can_fail(limit, measure_settings.get(limit.setting), declared.statistics) for limit in declared.limits
         )
-        yield _MeasureSpec(declared.name, identity, bool(declared.limits), can_reject, is_ours=not declared.code)
+        yield _MeasureSpec(
+            declared.name, identity, bool(declared.limits), can_reject, packaged_classes.get(declared.name)
+        )
 
 
 def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tuple[str, str]]) -> bool:
@@ -414,14 +385,6 @@ def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tu
 def _hash_weights(kind: type[Measure], settings_json: str, versions: WeightsConfig) -> list[str]:
     """Return the hashes of a measure's weights. Its settings are passed as JSON so that the call can be cached."""
     return kind.model_validate_json(settings_json).with_weight_versions(versions).weight_hashes()
-
-
-def _get_voice_source_key(shot: Shot) -> list[object]:
-    """Return the part of a cache key that describes how the shot's audio is read.
-
-    It is empty for audio that is read unchanged, so that results stored by earlier releases remain valid.
-    """
-    return [voice_source] if (voice_source := shot.voice_source.to_meta()) else []
 
 
 def _hash_shot(shot: Shot) -> str:

@@ -12,9 +12,9 @@ from typing import Protocol
 import numpy as np
 
 from faceloom.curation.analysis.tracked_face import TrackedFace
-from faceloom.curation.audio.roles import SPEAKER_MEASURE, describe_other_voice
+from faceloom.curation.audio.roles import describe_other_voice
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, list_packaged_measures
+from faceloom.curation.config import CurationConfig, import_packaged_measures
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
@@ -26,14 +26,6 @@ from faceloom.curation.selection.sync import get_audio_delay_ms
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
-
-_FIRST_MEASURES = {"picture"}
-"""The measures that run before all others, because their rules come first."""
-_COSTLY_MEASURES = {"company", "cover", SPEAKER_MEASURE}
-"""The measures that are too slow to be worth running on a window that is already rejected.
-
-``speaker`` is among them because other people are tracked only when it needs their lips.
-"""
 
 VoiceSourceResolver = Callable[[Probe, float, float], VoiceSource]
 """A function that finds the audio source of a shot's voice, from the probed file and the shot's start and duration in
@@ -156,10 +148,9 @@ class WindowJudge:
         self.clock = clock
         self._prober = prober
 
-        # These names apply only to Faceloom's own measures, and not to a user's measure of the same name.
-        first_names, self._costly = (
-            list_packaged_measures(config) & names for names in (_FIRST_MEASURES, _COSTLY_MEASURES)
-        )
+        packaged_classes = import_packaged_measures(config)
+        self._costly = {name for name, measure_class in packaged_classes.items() if measure_class.is_costly}
+        first_names = {name for name, measure_class in packaged_classes.items() if measure_class.runs_first}
         self._measures = sorted(measures, key=lambda measure: measure.name not in first_names)
         self._all_statistics = all_statistics
 

@@ -5,11 +5,9 @@ from math import isnan
 
 from docs.generate.formulas import formula
 from docs.generate.markdown import table, text
-from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
-from faceloom.curation.rules.descriptions import DESCRIPTIONS, describe_statistic
-from faceloom.curation.rules.display import reword_reason
+from faceloom.curation.config import DEFAULT_MEASURES, CurationConfig
+from faceloom.curation.measure.packaged import PACKAGED_MEASURES, PackagedMeasure, import_packaged_measure
+from faceloom.curation.rules.descriptions import describe_statistic
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
@@ -30,9 +28,10 @@ Angles follow R = Ry(yaw)·Rx(pitch)·Rz(roll): positive yaw points the nose to 
 down, and positive roll is counter-clockwise in the image.
 The last column shows how much noise alone changes the statistic on a \
 [motionless face](../../bench/README.md#benchnoise_floor)."""
-_OF_MEASURES = """\
+_DEFAULTS = [f"`{name}`" for name in sorted(DEFAULT_MEASURES)]
+_OF_MEASURES = f"""\
 These exist only if their [measure](../guides/measures.md), a scoring plug-in, is added.
-`backlight`, `company`, `cover`, `picture` and `speaker` are added by default. Their filters are checked last."""
+{", ".join(_DEFAULTS[:-1])} and {_DEFAULTS[-1]} are added by default. Their filters are checked last."""
 
 
 def page() -> Iterator[str]:
@@ -53,7 +52,7 @@ def page() -> Iterator[str]:
     )
     yield table(("statistic", "scope", "unit", "meaning", "noise"), rows)
     yield from ("## Optional measures", _OF_MEASURES)
-    yield from _of_measures(added_measures({}, list(BUILTIN_MEASURES)).items())
+    yield from _of_measures((name, import_packaged_measure(name)()) for name in PACKAGED_MEASURES)
 
 
 def _rule(rule: Rule) -> tuple[str, ...]:
@@ -65,16 +64,16 @@ def _rule(rule: Rule) -> tuple[str, ...]:
     return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, shown
 
 
-def _of_measures(measures: Iterable[tuple[str, Measure]]) -> Iterator[str]:
+def _of_measures(measures: Iterable[tuple[str, PackagedMeasure]]) -> Iterator[str]:
     rules, columns = [], []
     for name, measure in measures:
         for limit in measure.limits:
             sign = "≤" if limit.at_most else "≥"
             condition = f"`{name}_{limit.statistic}` {sign} `measures.{name}.{limit.setting}`"
-            rules.append((f"`{name}_{limit.rule}`", text(reword_reason(limit.says).replace("{}", "…")), condition))
+            rules.append((f"`{name}_{limit.rule}`", text(measure.describe_limit(limit).replace("{}", "…")), condition))
         described = {**measure.statistics, **{key: ("text", meaning) for key, meaning in measure.text_columns.items()}}
         columns += [
-            (f"`{name}_{key}`", unit, text(DESCRIPTIONS.get(f"{name}_{key}", meaning)))
+            (f"`{name}_{key}`", unit, text(measure.displayed_meanings.get(key, meaning)))
             for key, (unit, meaning) in described.items()
         ]
     yield table(("rule", "reason if it fails", "passes if"), rules)

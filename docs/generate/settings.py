@@ -12,7 +12,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.cli.settings import _CONFIGS
 from faceloom.config import Setting, leaves, load, settings_of, values
 from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure.packaged import PACKAGED_MEASURES
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.rules.effects import EFFECTS
 
@@ -96,7 +96,7 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
     for section, settings in groupby(settings_of(CurationConfig()), lambda each: each.key.partition(".")[0]):
         yield f"### {section}"
         yield table(headings, map(row, settings))
-    measures = added_measures({}, list(BUILTIN_MEASURES))
+    measures = added_measures({}, list(PACKAGED_MEASURES))
     of_measures = [each for name, measure in measures.items() for each in settings_of(measure, f"measures.{name}.")]
     yield _defaults(of_measures, meanings, "measures")
 

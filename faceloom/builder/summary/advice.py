@@ -29,7 +29,7 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import BuildResult
 from faceloom.builder.summary.cache import memoise
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
-from faceloom.curation.config import CurationConfig, list_packaged_measures
+from faceloom.curation.config import CurationConfig, import_packaged_measures
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, list_rules
@@ -76,8 +76,6 @@ _RULES_BY_ADJUSTABLE_SETTING = {
 
 Apart from those of measures, other thresholds are never suggested, because they reject footage that is plainly unusable.
 """
-_FIXED_MEASURES = frozenset({"company", "cover", "picture", "speaker"})
-"""The built-in measures whose thresholds are not a matter of taste."""
 _LENGTH_REASONS = frozenset({LEFTOVER_REASON, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
 """The reasons for lost footage that other clip lengths may remove."""
 _SHORTER_CLIP_FRACTION = 0.6
@@ -265,7 +263,11 @@ def _list_looser_limits(
         failed_rules: The names of the rules that have rejected footage. The thresholds of other rules are skipped.
     """
     rules = list_rules(config)
-    fixed_prefixes = tuple(f"measures.{name}." for name in list_packaged_measures(config) & _FIXED_MEASURES)
+    fixed_prefixes = tuple(
+        f"measures.{name}."
+        for name, measure in import_packaged_measures(config).items()
+        if not measure.has_optional_limits
+    )
 
     # The rules of added measures follow the built-in ``RULES``. Such a rule can be loosened if its threshold is a plain
     # setting, whose key is ``threshold.path``.
