@@ -24,7 +24,7 @@ from bench.fitting.refitting import add_source_option, choose_newest, store_vers
 from faceloom.curation.audio.acoustics import measure_bandwidth_hz, measure_snr_db
 from faceloom.curation.audio.music import compute_music_features, read_weights, score_music
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
+from faceloom.curation.audio.stored_music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
 
 RECORDED_PAIRS, SYNTHETIC_PAIRS, EPOCHS, BATCH = 5000, 1000, 30, 100
 _KINDS = "speech", "music", "noise"

@@ -81,8 +81,8 @@ def captions(
     page also use them. Without --endpoint, a --model runs on Ray, with one worker per GPU, or one per node if there are no
     GPUs.
     """
-    from faceloom.captions import sources
-    from faceloom.captions.thread_runner import give_captions
+    from faceloom.captioning import sources
+    from faceloom.captioning.thread_runner import give_captions
     from faceloom.exports.updates.outdated import describe_old_prompts
 
     if table is not None and endpoint is not None:
@@ -106,7 +106,7 @@ def captions(
 
     # A model without an endpoint runs on Ray workers. The other three sources are asked from this process.
     if model is not None and endpoint is None:
-        from faceloom.captions.model_runner import CaptionModelRunner
+        from faceloom.captioning.model_runner import CaptionModelRunner
         from faceloom.runtime.cluster import connect
         from faceloom.runtime.nodes.external_driver import refuse_external_driver
         from faceloom.runtime.progress import progress_display
@@ -119,7 +119,7 @@ def captions(
     else:
         source = sources.MEASURED  # The default: a sentence made from the sample's landmarks and statistics.
         if table is not None:
-            from faceloom.captions.user_table import match_caption_table
+            from faceloom.captioning.user_table import match_caption_table
 
             table_match = match_caption_table(table, dataset)
             source = sources.make_table_source(table_match.texts)

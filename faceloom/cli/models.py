@@ -120,7 +120,7 @@ def models_fetch(
     pass to `faceloom build`. That build then needs no further downloads, with or without GPUs.
     """
     if captioner:
-        from faceloom.captions.prompts.captioner import fetch_captioner_model, normalise_captioner
+        from faceloom.captioning.captioner import fetch_captioner_model, normalise_captioner
 
         typer.echo(
             f"{captioner}: "
@@ -197,9 +197,9 @@ def _fetch_for_run(
     """
     from faceloom.builder.models import BuildModels
     from faceloom.builder.recipe import BuildRecipe
-    from faceloom.exports.registry import TARGETS
+    from faceloom.builder.trainer_names import list_target_names
 
-    if trainer_or_config is None or trainer_or_config in TARGETS or config_source is not None:
+    if trainer_or_config is None or trainer_or_config in list_target_names() or config_source is not None:
         build_models = BuildModels.from_recipe(
             BuildRecipe(trainer_or_config, config=config_source, overrides=overrides, measures=measures)
         )

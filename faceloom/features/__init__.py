@@ -17,6 +17,6 @@ fails after its work has begun.
 Flow and face tokens are not plug-ins, because they must have the names, bytes and fingerprints that curation gives
 them, and a ``Layer`` stores only arrays of a fixed shape, under names of its own.
 
-Layers are stored as ``shards/layers.py`` describes, and columns by ``shards/side_tables/measures.py``. A build adds
-columns in ``faceloom/builder/steps/transcripts.py`` and ``faceloom/builder/steps/search_vectors.py``.
+Layers are stored as ``shards/layers.py`` describes, and columns by ``shards/side_tables/measures.py``. A build calls
+``columns/transcripts.py`` and ``search/command.py`` if its dataset has such columns, or its export needs transcripts.
 """

@@ -8,10 +8,10 @@ from faceloom.curation.config import CurationConfig, MeasurePoolConfig, with_mea
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
+from faceloom.curation.measure.stored_window import StoredSample, iter_stored_samples
 from faceloom.curation.overlays.config import OverlayConfig
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.features.pools import compute_pool_size
-from faceloom.features.stored_window import StoredSample, iter_stored_samples
 from faceloom.shards.derivation.plan import SamplePlan, SampleWorkers
 from faceloom.storage.transfers import StorageConfig
 from faceloom.weights.node_models import bring_to_node

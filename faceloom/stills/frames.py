@@ -180,7 +180,7 @@ class StillCandidateFinder:
                         )
                         yield self._describe(face_track, census_frames, 0, face)
                     else:
-                        with suppress(NotAnalysed):  # Another release may have stored the analysis.
+                        with suppress(NotAnalysed):  # The stored analysis may lack what is asked for here.
                             yield from self._iter_shot_candidates(face_track, segment, store, census_frames)
 
     def _iter_shot_candidates(

@@ -31,7 +31,6 @@ from rich.console import Console
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
-from faceloom.captions.prompts.stills import caption_stills
 from faceloom.curation.blame import is_defect
 from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.fingerprint import fingerprint
@@ -58,6 +57,7 @@ from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import are_photos
 from faceloom.shards.format.source_identity import format_sources
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
+from faceloom.stills.captions import caption_stills
 from faceloom.stills.needs import MAX_STILLS, StillsPlanner, StillsShortfall
 from faceloom.stills.request import StillsRequest, StillsSummary
 from faceloom.stills.runner import (

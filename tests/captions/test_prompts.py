@@ -19,8 +19,7 @@ from rich.console import Console
 import faceloom
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.captions import BuildPrompts
-from faceloom.captions.measured import describe
-from faceloom.captions.prompts.stills import caption_stills
+from faceloom.captioning.sentence import describe
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.captions.prompts.voice import identify_voice
 from faceloom.curation.audio.transcript import Transcript
@@ -40,6 +39,7 @@ from faceloom.shards.side_tables.captions import Caption, read_captions, write_c
 from faceloom.shards.side_tables.prompts import PromptsRecord, write_prompts
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.shards.video import encode_video
+from faceloom.stills.captions import caption_stills
 from tests.builder.forecast.stopped_runs import footage, runs  # noqa: F401
 from tests.captions.moving_faces import FRAMED, LONGER, SECONDS, moving, poses
 from tests.curation.datasets import blank_sample, write_dataset
@@ -316,7 +316,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
 def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_ends_the_run(
     tmp_path, video, server, monkeypatch
 ):
-    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 2)
+    monkeypatch.setattr("faceloom.captioning.selection._MAX_CONSECUTIVE_FAILURES", 2)
     built = with_bars(tmp_path, video, 100, 200, 300, 400)
     server.answer = lambda width: {200: 400, 300: " "}.get(width, AWKWARD)
     with pytest.raises(UserError, match="see returned no caption 2 times in a row: the answer is empty"):
@@ -359,7 +359,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
 
 
 def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch):
-    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 1)
+    monkeypatch.setattr("faceloom.captioning.selection._MAX_CONSECUTIVE_FAILURES", 1)
     built, server.answer = with_bars(tmp_path, video, 100), lambda _: SORRY
     assert "the captioner failed on 1 sample" in built.run(captioner=server.url)
     assert built.texts == [TALKS]
@@ -368,9 +368,9 @@ def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch)
 @pytest.mark.parametrize("command", ["build", "captions"])
 @pytest.mark.parametrize("first", [SORRY, "A man."])
 def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, server, run, monkeypatch, command, first):
-    monkeypatch.setattr("faceloom.captions.selection._MAX_REFUSALS", 2)
+    monkeypatch.setattr("faceloom.captioning.selection._MAX_REFUSALS", 2)
     monkeypatch.setattr(
-        "faceloom.captions.sources.pictures_of",
+        "faceloom.captioning.sources.pictures_of",
         lambda sample: [Image.new("RGB", (8 if sample.source_key == "0.mp4" else 16, 8))],
     )
     built, server.answer = with_bars(tmp_path, video, 720, 720, 720), lambda width: first if width == 8 else SORRY
@@ -388,7 +388,7 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
     fetched, fetch = [], "faceloom.curation.pipeline.fetch"
     monkeypatch.setattr("faceloom.curation.pipeline.curated_source.source_matches_sample", lambda *_: True)
-    monkeypatch.setattr("faceloom.captions.prompts.captioner._CONCURRENT_REQUESTS", 1)
+    monkeypatch.setattr("faceloom.captioning.captioner._CONCURRENT_REQUESTS", 1)
     monkeypatch.setattr(f"{fetch}.is_remote", lambda _: True)
     monkeypatch.setattr(f"{fetch}.download", lambda path, copy, _: (fetched.append(path.stem), shutil.copy(path, copy)))
     for name in "abc":

@@ -130,7 +130,7 @@ def test_a_build_with_nothing_new_imports_no_code_that_does_the_work(list_module
         "faceloom.audit.page.page",
         "faceloom.builder.forecast.plan",
         "faceloom.builder.summary.gains",
-        "faceloom.captions.prompts.captioner",
+        "faceloom.captioning.captioner",
         "faceloom.curation.pipeline.clip",
         "faceloom.curation.run",
         "faceloom.duplicates.search",

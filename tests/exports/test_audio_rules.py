@@ -8,13 +8,13 @@ import pytest
 
 from faceloom.builder.request import BuildRequest
 from faceloom.config import values
+from faceloom.curation.measure.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.exports.clips.takes import Cut
 from faceloom.exports.display import _format_reason_lines, outcome_lines
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.features.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 

@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pyarrow as pa
 
-from faceloom.features.read_measures import read_measure_rows
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_blocks
 from tests.curation.ledgers import decided, write_whole_dataset

@@ -14,11 +14,11 @@ import ray
 
 import faceloom
 from faceloom.audit.sql import ask
+from faceloom.curation.audio.stored_transcripts import read_transcripts
+from faceloom.curation.measure.stored_window import StoredWindow, iter_stored_samples
 from faceloom.curation.status import status_of
 from faceloom.errors import UserError
-from faceloom.exports.prompts.words import read_transcripts
 from faceloom.features.columns.plan import prepare_measure_plans
-from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.managing.repack import rewrite
 from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.dataset import DatasetRecord, ledger_path

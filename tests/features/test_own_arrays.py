@@ -13,11 +13,11 @@ import torch
 
 import faceloom
 from faceloom.curation.measure.loading.own import configure_measure
+from faceloom.curation.measure.stored_window import StoredWindow, iter_stored_samples
 from faceloom.errors import UserError
 from faceloom.features.arrays.plan import plan_own_layers
 from faceloom.features.arrays.values import ArrayError, check_declaration, encode_arrays
 from faceloom.features.columns.plan import _select_fingerprinted_fields, prepare_measure_plans
-from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.fingerprint import fingerprint
 from faceloom.shards import schema
 from faceloom.shards.dataset import DatasetRecord

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 import faceloom
-from faceloom.captions.selection import DatasetCaptioning, request_caption
+from faceloom.captioning.selection import DatasetCaptioning, request_caption
 from faceloom.errors import UserError
 from faceloom.runtime.cluster import connect
 from faceloom.shards.derivation.samples import read_stored_field

@@ -4,7 +4,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.animation.batch.pairs import read_pairs
-from faceloom.captions.user_table import read_caption_table
+from faceloom.captioning.user_table import read_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept

@@ -6,8 +6,8 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
-from faceloom.captions.sources import CaptionSource
-from faceloom.captions.thread_runner import give_captions
+from faceloom.captioning.sources import CaptionSource
+from faceloom.captioning.thread_runner import give_captions
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected

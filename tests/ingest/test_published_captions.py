@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.captions.user_table import read_caption_table
+from faceloom.captioning.user_table import read_caption_table
 from faceloom.errors import UserError
 from faceloom.exports.clips.caption_files import write_caption
 from faceloom.exports.registry import TARGETS

@@ -1,7 +1,7 @@
 """Write a user's table, and read the columns and captions that it gives a dataset."""
 
 import faceloom
-from faceloom.captions.user_table import match_caption_table
+from faceloom.captioning.user_table import match_caption_table
 
 
 def column(root, name, **options):

@@ -12,7 +12,7 @@ import pytest
 
 import faceloom
 from faceloom.audit.sql import ask
-from faceloom.captions.selection import ReplacementProgress
+from faceloom.captioning.selection import ReplacementProgress
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.runtime.jobs.lease_file import Holder, write

@@ -7,8 +7,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.page.page import write_page
-from faceloom.captions.sources import CaptionSource
-from faceloom.captions.thread_runner import give_captions
+from faceloom.captioning.sources import CaptionSource
+from faceloom.captioning.thread_runner import give_captions
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.pools import PoolSizes

@@ -14,8 +14,6 @@ from faceloom.curation.planning.lengths import NUM_READERS, uses_cluster
 from faceloom.runtime.engine import WRITERS_PER_NODE
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
-from faceloom.stills.needs import MAX_STILLS
-from faceloom.stills.runner import MAX_PEOPLE_PER_TASK, MIN_TASKS
 from faceloom.storage.whole_files import CONNECTIONS
 
 # These costs are measured CPU seconds. `python -m bench.scale` prints most of them.
@@ -47,12 +45,6 @@ PLACING_S_PER_CLIP = 0.0007
 """The time in tasks per clip of a local export."""
 REMOTE_PLACING_S_PER_CLIP = 0.015
 """The time in tasks per clip of a remote export, without waiting for its requests."""
-DRIVER_S_PER_STILL = 0.003
-"""The driver's time per still."""
-STILLS_S_PER_FACE_TRACK = 0.053
-"""The time to search one face track for candidates."""
-STILLS_S_PER_TRY = 0.6
-"""The time to examine one candidate for a still."""
 
 # The largest number of tasks that each step keeps busy.
 _MAX_PEOPLE_TASKS = 6
@@ -80,9 +72,6 @@ _LISTED_FILES_PER_BLOCK = 10
 """The number of remote objects that an export lists per block."""
 _LIST_BYTES_PER_CLIP = 145
 """The bytes that each clip adds to the export's lists of clips, which are uploaded serially."""
-_FACE_TRACKS_PER_STILL = 3
-_TRIES_PER_STILL = 2
-_REQUESTS_PER_FACE_TRACK = 20
 
 WRITERS_LABEL = "writers"
 DRIVER_LABEL = "the driver"
@@ -123,7 +112,7 @@ class RunSize:
     """The number of people who get stills."""
 
     def with_stills(self, stills_per_person: int | None, chosen: int = 0) -> "RunSize":
-        """Return this size with stills added. The number of people is limited by the samples and by ``MAX_STILLS``.
+        """Return this size with stills added. The number of people is limited by the samples and by a build's maximum.
 
         Args:
             stills_per_person: None or 0 adds nothing.
@@ -131,7 +120,9 @@ class RunSize:
         """
         if not stills_per_person:
             return self
-        num_people = min(chosen or self.files, self.samples, MAX_STILLS // stills_per_person)
+        from faceloom.stills.forecast import count_max_people
+
+        num_people = min(chosen or self.files, self.samples, count_max_people(stills_per_person))
         return replace(self, stills=num_people * stills_per_person, people=num_people)
 
 
@@ -221,18 +212,14 @@ def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
 
 
 def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
-    """Estimate the wall-clock seconds for finding the stills, with at most ``num_tasks`` concurrent tasks."""
-    face_track_s = STILLS_S_PER_FACE_TRACK + run_size.remote_out * _REQUESTS_PER_FACE_TRACK * REQUEST_LATENCY_S
+    """Estimate the wall-clock seconds for finding the stills, if there are any."""
+    if not run_size.stills:
+        return 0.0
+    from faceloom.stills.forecast import estimate_s_per_still
 
-    # With remote footage, each try is assumed to fetch one source file of the mean size.
-    try_s = STILLS_S_PER_TRY + run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
-
-    # The people are divided among the tasks. There are at least ``MIN_TASKS`` if there are so many people, and more if
-    # a task would get too many.
-    num_parallel = max(1.0, min(num_tasks, run_size.people, max(MIN_TASKS, run_size.people / MAX_PEOPLE_PER_TASK)))
-    return run_size.stills * (
-        DRIVER_S_PER_STILL + (_FACE_TRACKS_PER_STILL * face_track_s + _TRIES_PER_STILL * try_s) / num_parallel
-    )
+    mean_fetch_s = run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
+    request_s = run_size.remote_out * REQUEST_LATENCY_S
+    return run_size.stills * estimate_s_per_still(run_size.people, num_tasks, request_s, mean_fetch_s)
 
 
 def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> float:

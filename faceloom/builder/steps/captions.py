@@ -13,10 +13,9 @@ Besides the options, the *record* in ``prompts.json`` has two fingerprints of wh
 import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import numpy as np
 from rich.console import Console
@@ -50,7 +49,6 @@ from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.text.cells import to_single_line
 
 if TYPE_CHECKING:
-    from faceloom.captions.prompts.captioner import BuildCaptioner
     from faceloom.curation.execution.block_writer import BlockCaptioning
 
 _OPTIONS = ("caption", "trigger", "captioner")
@@ -67,12 +65,31 @@ _PHRASE_BY_SOURCE = {
 }
 
 
+class Captioner(Protocol):
+    """What a build needs of the model of ``--captioner``. The add-on ``faceloom/captioning/`` implements and describes it."""
+
+    argument: str
+    fingerprint: str
+
+    @property
+    def needs_download(self) -> bool:
+        """Whether :meth:`check` would download the model."""
+
+    def check(self) -> str:
+        """Return the model's name, or raise :class:`UserError` if it cannot be used."""
+
+    def caption_samples(
+        self, root: Path, view: ClipFormat, console: Console, address: str | None, *, retry_failed: bool
+    ) -> None:
+        """Replace the placeholders of the dataset with the model's answers."""
+
+
 class BuildPrompts:
     """The caption options of a build, and the steps that apply them.
 
     Options that the request omits keep the values of earlier runs. A new build takes the caption and the trigger from
-    the datasets that it reuses. An existing build without ``prompts.json`` was begun by an earlier release, and is left
-    as it is until one of the options is passed.
+    the datasets that it reuses. An existing build without ``prompts.json`` keeps its captions as they are, until one
+    of the options is passed.
 
     The constructor and the methods may raise :class:`UserError`.
 
@@ -109,7 +126,9 @@ class BuildPrompts:
 
         self._is_active = new or stored_record is not None or bool(options)
         self._record = (stored_record or PromptsRecord()).model_copy(update=options)
-        self._captioner = _make_captioner(self._record)
+        self._captioner = _make_captioner(self._record, is_passed="captioner" in options)
+        if self._captioner is not None:
+            self._record = self._record.model_copy(update={"captioner": self._captioner.argument})
         self._captioner_fingerprint = self._captioner.fingerprint if self._captioner else None
 
     def describe(self) -> str | None:
@@ -155,8 +174,8 @@ class BuildPrompts:
 
             # No block has captions yet, so all will be made for this view, and the record can already say so.
             if view is not None and not captioned_blocks:
-                # Write an inventory before `described` is set. A dataset with `described` but no inventory is taken for
-                # a finished build of an earlier release, and must then have all the files of one.
+                # Write an inventory before `described` is set. A dataset with `described` but no inventory counts as a
+                # finished build, and must then have all the files of one.
                 add_to_inventory(self._root, [PROMPTS_NAME])
                 self._save_record(described=_fingerprint_view(view), asked=self._captioner_fingerprint)
         if view is None or self._record.described != _fingerprint_view(view):
@@ -184,17 +203,10 @@ class BuildPrompts:
             self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
 
         if self._captioner is not None:
-            from faceloom.captions.prompts.captioner_requests import SampleCaptioningWork
-            from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
-
             # Passing --captioner again retries the samples on which it has failed.
-            work = SampleCaptioningWork(self._root, view, retry_failed=self._request.captioner is not None)
-            if work.is_needed():
-                work.name = self._captioner.check()
-                with closing(SOURCE_FRAME_READER):
-                    self._captioner.ask(self._root, work, console, self._request.address)
-                with lease_for_writing(self._root, "build", "captions"):
-                    catalogue_captions(self._root)
+            self._captioner.caption_samples(
+                self._root, view, console, self._request.address, retry_failed=self._request.captioner is not None
+            )
 
     def format_lines(self) -> Iterator[str]:
         """Yield the summary's lines on where the prompts came from, and on a captioner that was not inherited."""
@@ -252,13 +264,18 @@ class BuildPrompts:
             write_prompts(self._root, self._record)
 
 
-def _make_captioner(record: PromptsRecord) -> "BuildCaptioner | None":
-    """Create the captioner that the options name, or return None if they name none."""
+def _make_captioner(record: PromptsRecord, *, is_passed: bool) -> Captioner | None:
+    """Create the captioner that the options name, or return None if they name none.
+
+    Args:
+        is_passed: Whether the name comes from this command, and has yet to be checked and put into its stored form.
+    """
     if record.captioner is None:
         return None
-    from faceloom.captions.prompts.captioner import BuildCaptioner
+    from faceloom.captioning.captioner import BuildCaptioner, normalise_captioner
 
-    return BuildCaptioner(record.captioner, trigger=record.trigger is not None)
+    name = normalise_captioner(record.captioner) if is_passed else record.captioner
+    return BuildCaptioner(name, trigger=record.trigger is not None)
 
 
 def _fingerprint_view(view: ClipFormat) -> str:
@@ -268,17 +285,11 @@ def _fingerprint_view(view: ClipFormat) -> str:
 
 
 def _normalise_option(option: str, value: object) -> str | None:
-    """Return an option's value as it is stored, or None if it clears the option. Raise :class:`UserError` if invalid."""
+    """Return an option's value as a trimmed text, or None if it clears the option. Raise :class:`UserError` if invalid."""
     if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
         raise UserError(f'{option}={value!r}: pass a string, or "" to clear the value')
     text = str(value).strip() if option == "captioner" else to_single_line(str(value))
-    if text.lower() in ("", _CLEAR_KEYWORD):
-        return None
-    if option != "captioner":
-        return text
-    from faceloom.captions.prompts.captioner import normalise_captioner
-
-    return normalise_captioner(text)
+    return None if text.lower() in ("", _CLEAR_KEYWORD) else text
 
 
 def describe_prompt_origins(root: Path) -> Iterator[str]:

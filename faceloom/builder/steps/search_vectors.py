@@ -46,12 +46,9 @@ def embed_new_samples(
         # ``base`` is the checksum that the dataset had when the vectors were made. The checksum changes when videos are
         # added or removed, so a difference means that the vectors may be outdated.
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
-            from faceloom.features.columns.api import run_measure_plans  # Most builds run no measure here.
-            from faceloom.features.search.command import plan_search
-            from faceloom.shards.derivation.command import SampleCommand
+            from faceloom.features.search.command import embed_missing
 
-            # Without settings of its own, the plan uses the model of the stored record.
-            run_measure_plans([plan_search(dataset, config, {})], SampleCommand(console, address))
+            embed_missing(dataset, config, console, address)
     except UserError as error:
         return [f"note: the embeddings for search are out of date: {error}"]
     return []

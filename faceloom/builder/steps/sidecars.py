@@ -52,8 +52,7 @@ from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.text.captions import choose_headings
 
 _DISABLED_REASON = (
-    "this build does not read such files ({}=false, as in builds from earlier versions); build into a new --out, "
-    "with --reuse"
+    "this build does not read such files (it was begun with {}=false); build into a new --out, with --reuse"
 )
 _READY_MANIFEST_REASON = "a manifest is used unchanged; fill in its licence column, or pass the folder instead"
 _SECOND_FILE_REASON = "its video has a second file of this kind; keep only one"

@@ -14,17 +14,12 @@ from rich.console import Console
 from faceloom.builder.request import BuildRequest
 from faceloom.config import load
 from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE, WORDS_COLUMN
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.stored_settings import read_measure_settings
 from faceloom.errors import UserError
-from faceloom.exports.registry import target_of
-from faceloom.features.columns.plan import plan_measures
-from faceloom.features.plugins import make_measuring_config
 from faceloom.host.messages.commands import quote_path
-from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.side_tables.measures import MeasureRecord, catalogue_measures, find_measure
+from faceloom.shards.side_tables.measures import MeasureRecord, find_measure
 
 
 @dataclass(frozen=True)
@@ -54,7 +49,11 @@ class LateTranscripts:
         # A new build, or one that was begun with transcripts, makes them during curation.
         if stored_settings is None or TRANSCRIPT_MEASURE in stored_settings.get("measures", {}):
             return request, None
-        target = None if request.target is None else target_of(request.target, None)
+        target = None
+        if request.target is not None:
+            from faceloom.exports.registry import target_of
+
+            target = target_of(request.target, None)
         is_off = any(
             override.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false"
             for override in request.overrides
@@ -77,7 +76,7 @@ class LateTranscripts:
     def check(self, config: CurationConfig) -> None:
         """Raise :class:`UserError` if the user's transcript settings are not valid."""
         if self.overrides:
-            self._make_config(config)
+            with_measures(self._make_config(config), ())
 
     def transcribe_missing(self, config: CurationConfig, console: Console, address: str | None) -> None:
         """Transcribe the samples that have no transcript yet, with the worker settings of ``config``.
@@ -91,18 +90,10 @@ class LateTranscripts:
         is_up_to_date = record is not None and not record.explain_unusable(DatasetRecord.load(self.dataset))
         if is_up_to_date and not self.overrides:
             return
-        try:
-            # This runs even if the transcripts are up to date, so that overrides which conflict with their settings are
-            # refused.
-            plans = plan_measures(self.dataset, self._make_config(config))
-            if not is_up_to_date:
-                console.print("transcribing the samples, so that the prompts can include their speech", highlight=False)
-                from faceloom.features.columns.api import run_measure_plans  # Most builds run no measure here.
-                from faceloom.shards.derivation.command import SampleCommand
+        from faceloom.features.columns.transcripts import update_transcripts
 
-                run_measure_plans(plans, SampleCommand(console, address))
-                with lease_for_writing(self.dataset, "build", "build"):
-                    catalogue_measures(self.dataset, map_tasks)
+        try:
+            update_transcripts(self.dataset, self._make_config(config), console, address, is_up_to_date=is_up_to_date)
         except UserError as error:  # `build` has no option --replace, so name the command that has.
             remedy = f"run: faceloom measure {quote_path(self.dataset)} --measure {TRANSCRIPT_MEASURE} --replace"
             message = str(error).replace("add --replace", remedy)
@@ -111,7 +102,7 @@ class LateTranscripts:
             console.print(f"note: the transcripts are out of date: {message}", highlight=False, soft_wrap=True)
 
     def _make_config(self, config: CurationConfig) -> CurationConfig:
-        """Return the settings for transcribing: the user's overrides on top of those of the stored transcripts.
+        """Return ``config`` with ``transcript`` as its only measure, and the user's overrides on top of its stored settings.
 
         Added samples therefore get the same model and language as the earlier ones.
         """
@@ -120,7 +111,7 @@ class LateTranscripts:
         transcript_config = load(
             CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT_MEASURE: stored_settings}}]
         )
-        return make_measuring_config(config.model_copy(update={"measures": transcript_config.measures}))
+        return config.model_copy(update={"measures": transcript_config.measures})
 
 
 def _find_transcript_record(dataset: Path) -> MeasureRecord | None:

@@ -10,8 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.builder.summary.cache import memoise
+from faceloom.curation.audio.stored_music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.curation.config import CurationConfig
-from faceloom.features.music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.lookup import name_sources

@@ -14,9 +14,9 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import describe_encoder, is_paper_model
 from faceloom.curation.face_tokens.siglip_head import PoolingHead
+from faceloom.curation.measure.stored_window import StoredSample, StoredWindow, iter_stored_samples
 from faceloom.curation.measure.view import Window
 from faceloom.curation.measure.words import DRAWN_FACE_PHRASE, Words
-from faceloom.features.stored_window import StoredSample, StoredWindow, iter_stored_samples
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.failures import message_of

@@ -1,8 +1,9 @@
-"""Make the prompts of a build: captions from measurements, from ``--caption`` or from a model, plus a trigger word.
+"""Make the prompts of a build: captions from measurements or from ``--caption``, plus a trigger word.
 
 Start with ``fallback.py``, which makes the captions that need no model. The *captioner* is the vision-language model of
-``--captioner``, whose answers replace those placeholders (``captioner.py``). The *trigger word* stands for the trained
-person in every prompt. These options are stored in ``prompts.json`` by ``shards/side_tables/prompts.py``.
+``--captioner``, whose answers replace those placeholders (``faceloom/captioning/captioner.py``). The *trigger word*
+stands for the trained person in every prompt. These options are stored in ``prompts.json`` by
+``shards/side_tables/prompts.py``.
 
 A caption describes the *clip*, the MP4 that an export will cut for a sample. Its crop and length may differ from the
 sample's (``view.py``). If it is longer, its landmarks come from the *analysis*, the face tracks that curation stored

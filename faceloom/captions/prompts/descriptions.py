@@ -10,10 +10,10 @@ from faceloom.captions.prompts.motion import find_motion, open_analysis
 from faceloom.captions.prompts.sentence import compose_measured_caption
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.captions.prompts.voice import identify_voice
-from faceloom.captions.sources import Sample
+from faceloom.captions.samples import Sample
+from faceloom.curation.audio.stored_transcripts import read_transcripts
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.errors import UserError
-from faceloom.exports.prompts.words import read_transcripts
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.storage.threads import map_ahead

@@ -10,10 +10,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.captions.migrations import clean_captions, has_stored_refusals
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.ingest.sidecars.captions import get_label_caption
 from faceloom.shards.contents.ledger_table import LedgerTable
-from faceloom.shards.side_tables.caption_cleaning import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
 from faceloom.shards.side_tables.caption_origins import (
     BUILD_SOURCE_PREFIX,
     CAPTION_OPTION_SOURCE,
@@ -21,10 +21,10 @@ from faceloom.shards.side_tables.caption_origins import (
     MEASURED,
     is_placeholder_source,
 )
-from faceloom.shards.side_tables.captions import NO_CAPTIONS, Caption, StoredCaptions, by_clip, read_captions
+from faceloom.shards.side_tables.captions import NO_CAPTIONS, Caption, StoredCaptions, read_captions
 from faceloom.shards.side_tables.receipts import TakedownKeys
 
-_CAPTIONS_COMMAND_MEASURED = "measured"
+CAPTIONS_COMMAND_MEASURED = "measured"
 """The source of the measured sentences of ``faceloom captions``, which describe the stored sample."""
 
 
@@ -51,10 +51,8 @@ def make_fallback_captions(
         forget: Discard the captioner's answers, and the marks of its failures.
     """
     from faceloom.captions.prompts.descriptions import SampleDescription, describe_samples
-    from faceloom.captions.selection import clean_captions, iter_kept_samples
+    from faceloom.captions.samples import iter_kept_samples
 
-    # Earlier versions stored a model's refusals as captions. Those are dropped here, so that their samples get new
-    # ones.
     captions = clean_captions(read_captions(root, block))
     samples_to_describe = []
     for sample, labels in iter_kept_samples(root, block, taken_down):
@@ -62,7 +60,7 @@ def make_fallback_captions(
 
         # A sample without a caption is treated like one with a placeholder.
         source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
-        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and caption):
+        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == CAPTIONS_COMMAND_MEASURED and caption):
             continue
         failure_suffix = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
 
@@ -112,24 +110,17 @@ def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | 
         captions: The stored caption of each row of ``samples``, with nulls where it has none.
     """
     sources = captions["caption_from"]
-    if sources.null_count:
+    if sources.null_count or has_stored_refusals(captions):
         return False
 
     # `--caption` displaces measured captions, and texts from an earlier value of it are outdated.
     if caption_option and any(
-        source == _CAPTIONS_COMMAND_MEASURED or source.startswith(MEASURED) for source in sources.unique().to_pylist()
+        source == CAPTIONS_COMMAND_MEASURED or source.startswith(MEASURED) for source in sources.unique().to_pylist()
     ):
         return False
     if set(captions["caption"].filter(pc.starts_with(sources, CAPTION_OPTION_SOURCE)).unique().to_pylist()) - {
         caption_option
     }:
-        return False
-
-    # Earlier versions stored a model's refusals as captions.
-    possible_refusals = captions.filter(
-        pc.match_substring_regex(captions["caption"], REFUSAL_PREFILTER_PATTERN, ignore_case=True)
-    )
-    if not all(clean_stored_caption(*caption) for caption in by_clip(possible_refusals).values()):
         return False
 
     # A caption in the user's labels displaces one that the build made.
@@ -139,17 +130,3 @@ def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | 
     return not any(
         map(get_label_caption, labels.filter(pc.match_substring(labels, "caption", ignore_case=True)).to_pylist())
     )
-
-
-def needs_captioner(caption: Caption | None, *, retry_failed: bool) -> bool:
-    """Return whether the captioner should describe a sample, because its caption is measured or is the text of
-    ``--caption``.
-
-    A sample without a caption is not described.
-
-    Args:
-        retry_failed: Whether to retry a sample on which the captioner has failed.
-    """
-    if caption is None or caption.source.endswith(CAPTIONER_FAILED_SUFFIX):
-        return caption is not None and retry_failed
-    return is_placeholder_source(caption.source) or caption.source == _CAPTIONS_COMMAND_MEASURED

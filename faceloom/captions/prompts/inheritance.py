@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.captions.selection import clean_captions
+from faceloom.captions.migrations import clean_captions
 from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.host.messages.plural import pluralize
 from faceloom.record_types import SourceName
@@ -112,8 +112,7 @@ def _can_be_regenerated(caption: Caption) -> bool:
 
 def _read_inheritable_captions(earlier: Path, replaced: ReplacedRows) -> _CaptionedSamples:
     """Return the earlier dataset's samples whose captions cannot be regenerated, omitting samples that were replaced."""
-    # The captions that reviewers wrote are not read here. `clean_captions`, below, removes the refusals that earlier
-    # versions stored as captions.
+    # The captions that reviewers wrote are not read here.
     captions = SampleCaptions(earlier, reviewed=False)
     captioned_samples = []
     blocks = list_committed_blocks(earlier)

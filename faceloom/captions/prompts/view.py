@@ -8,13 +8,10 @@ export.
 """
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from faceloom.exports.targets.shapes import long_enough
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.storage.transfers import StorageConfig
-
-if TYPE_CHECKING:
-    from faceloom.exports.reframing import ExportCrops
 
 _TIME_TOLERANCE_S = 0.002
 """The tolerance when durations are compared, because some files round their timestamps to milliseconds."""
@@ -29,14 +26,15 @@ class ClipFormat:
         fps: The export's frame rate.
         crop: ``"sample"`` for the sample's own crop, ``"framed"`` for the crop that curation chose for the export, or
             None if the export chooses one itself.
-        shapes: The crops among which the export chooses, if ``crop`` is None.
+        shapes: The export's own description of the crops among which it chooses, if ``crop`` is None. It is only passed
+            on to the captioner.
         storage: The settings for fetching source videos.
     """
 
     lengths: tuple[int, ...] = ()
     fps: int = 0
     crop: str | None = "sample"
-    shapes: ExportCrops | None = None
+    shapes: object = None
     storage: StorageConfig = field(default_factory=StorageConfig)
 
     def get_duration_s(self, meta: dict[str, Any]) -> float:

@@ -4,6 +4,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from faceloom.curation.audio.other_voices import find_other_voices
+from faceloom.curation.audio.stored_music import find_music
 from faceloom.curation.config import CurationConfig
 from faceloom.exports.clips.lip_sync import plan_sync
 from faceloom.exports.clips.takes import KeptSample
@@ -13,8 +15,6 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.audio_rules import find_unfit_audio
 from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_silent
 from faceloom.exports.states import ClipExportState, ExportExclusionReason
-from faceloom.features.music import find_music
-from faceloom.features.other_voices import find_other_voices
 
 
 @dataclass(frozen=True)

@@ -21,7 +21,7 @@ from faceloom.curation.audio.transcript import (
     Transcript,
 )
 from faceloom.errors import UserError
-from faceloom.features.read_measures import read_measure_rows
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.text.caption_checks import find_quotations
 from faceloom.text.cells import plain
 

@@ -23,6 +23,7 @@ from numpy.typing import NDArray
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
 from faceloom.curation.audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
+from faceloom.curation.audio.stored_music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source
 from faceloom.exports.reference_origins import (
@@ -36,9 +37,8 @@ from faceloom.exports.references.samples import ChosenClipsByBlock, is_chosen, i
 from faceloom.exports.selection.audio_rules import judge_audio
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.targets.target import Target
-from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, find_music
-from faceloom.features.read_measures import read_measure_rows
 from faceloom.shards.contents.ledger_table import LedgerTable
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.worse_copies import read_copies

@@ -17,7 +17,7 @@ from faceloom.exports.registry import TARGETS
 from faceloom.exports.selection.audio_rules import require_speakers
 from faceloom.exports.selection.left_out import SCHEMA
 from faceloom.exports.states import ClipExportState
-from faceloom.features.read_measures import read_measure_rows
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.contents.table import SampleTable
 
 OPTION = "--silent-share"

@@ -24,6 +24,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation.audio.stored_music import find_music
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.exports.clips.speech import read_clip_speech
 from faceloom.exports.mirror import OUTCOMES
@@ -41,7 +42,6 @@ from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.lists import find_lists
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import is_edited, read_prompt_file
-from faceloom.features.music import find_music
 from faceloom.record_types import RowDict
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.table import SampleTable

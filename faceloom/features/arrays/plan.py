@@ -15,13 +15,13 @@ from faceloom.config import LAYERS_PART, Section, load, values
 from faceloom.curation.config import CurationConfig, attach_measures, own_measures
 from faceloom.curation.measure.layer import Layer
 from faceloom.curation.measure.loading.own import DeclaredMeasure, configure_measure, get_measure_name
+from faceloom.curation.measure.stored_window import StoredSample
 from faceloom.errors import UserError
 from faceloom.features.arrays.values import check_declaration, count_bytes
 from faceloom.features.arrays.worker import OwnLayerWorker
 from faceloom.features.plugins import PluginPlan, make_measuring_config
 from faceloom.features.replacement_job import was_replaced
 from faceloom.features.settings import describe_changes, refuse_unused_overrides
-from faceloom.features.stored_window import StoredSample
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.derivation.layer_plan import (

@@ -8,8 +8,8 @@ import cv2
 from faceloom.curation.measure.layer import Layer
 from faceloom.curation.measure.loading.code import locate_user_error
 from faceloom.curation.measure.loading.own import DeclaredMeasure, worker_device
+from faceloom.curation.measure.stored_window import StoredSample, StoredWindow
 from faceloom.features.arrays.values import encode_arrays
-from faceloom.features.stored_window import StoredSample, StoredWindow
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.shards.derivation.layer_ledger import SampleOutcome

@@ -4,12 +4,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from faceloom.curation.audio.other_voices import describe_other_voices
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.features.columns.plan import MeasurePlan, prepare_measure_plans
 from faceloom.features.columns.result import Measured, format_repack_command
 from faceloom.features.columns.runner import MeasureRunner
-from faceloom.features.other_voices import describe_other_voices
 from faceloom.features.replacement_job import make_replacement_job
 from faceloom.runtime.calls import api_call_context, expand_path, format_overrides
 from faceloom.runtime.jobs.state import job_path, remove_ended_job

@@ -23,6 +23,7 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
+from faceloom.curation.measure.stored_window import StoredSample, add_speaker_statistics
 from faceloom.curation.stored_settings import continue_declaration, read_weight_versions, store_declaration
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
@@ -30,7 +31,6 @@ from faceloom.features.columns.worker import MeasureWorker
 from faceloom.features.plugins import PluginPlan, make_measuring_config
 from faceloom.features.replacement_job import was_replaced
 from faceloom.features.settings import describe_changes, refuse_unused_overrides
-from faceloom.features.stored_window import StoredSample, add_speaker_statistics
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS

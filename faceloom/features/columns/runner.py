@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pyarrow as pa
 
+from faceloom.curation.measure.stored_window import StoredSample
 from faceloom.errors import UserError
 from faceloom.features.columns.plan import MeasurePlan, plan_measure
 from faceloom.features.columns.worker import MeasureResult
-from faceloom.features.stored_window import StoredSample
 from faceloom.runtime.executor import Ref
 from faceloom.runtime.failures import Failure, make_write_error
 from faceloom.runtime.progress import Progress

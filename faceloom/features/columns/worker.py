@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import cv2
 
 from faceloom.curation.measure.loading.own import DeclaredMeasure, worker_device
-from faceloom.features.stored_window import StoredSample, StoredWindow
+from faceloom.curation.measure.stored_window import StoredSample, StoredWindow
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.shards.derivation.samples import describe_failure

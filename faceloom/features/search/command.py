@@ -9,6 +9,8 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
+from rich.console import Console
+
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.features.columns.api import run_measure_plans
@@ -52,6 +54,11 @@ def add_search(
         # None removes the column.
         changes[column] = SearchPhrase(text=text, direction=tuple(direction)) if text else None
     run_measure_plans([plan.with_phrases(changes)], command)
+
+
+def embed_missing(dataset: Path, config: CurationConfig, console: Console, address: str | None) -> None:
+    """Embed the samples that lack a vector, with the model of the stored ones. This is a step of a build."""
+    run_measure_plans([plan_search(dataset, config, {})], SampleCommand(console, address))
 
 
 def plan_search(dataset: Path, config: CurationConfig, settings: dict[str, object]) -> MeasurePlan:

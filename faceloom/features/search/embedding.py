@@ -12,9 +12,9 @@ import numpy as np
 
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
+from faceloom.curation.measure.stored_window import StoredWindow
 from faceloom.curation.measure.view import Window
 from faceloom.errors import UserError
-from faceloom.features.stored_window import StoredWindow
 from faceloom.shards.side_tables.measures import MeasureRecord
 from faceloom.shards.side_tables.vectors import VECTOR_FIELD, pack_vector
 from faceloom.weights import hub

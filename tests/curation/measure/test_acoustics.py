@@ -7,8 +7,8 @@ import pytest
 from scipy import signal
 
 from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.audio.stored_music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
 from faceloom.curation.measure.acoustics import Acoustics
-from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
 from faceloom.video.sample_video import read_sound
 from tests import fetched
 

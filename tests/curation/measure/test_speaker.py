@@ -9,6 +9,7 @@ import pytest
 
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.accounting.words import label_outcome
+from faceloom.curation.audio.other_voices import describe_other_voices
 from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.audio.transcript import TimedWord, Transcript
@@ -23,7 +24,6 @@ from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt
-from faceloom.features.other_voices import describe_other_voices
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.transfers import StorageConfig

@@ -13,10 +13,10 @@ from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
+from faceloom.curation.measure.stored_window import StoredWindow, iter_stored_samples
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import build_prompt
-from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from tests import fetched, videos

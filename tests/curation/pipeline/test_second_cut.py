@@ -19,12 +19,12 @@ from faceloom.curation.execution import workers
 from faceloom.curation.face_tokens.encoder import PatchTokens
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.stored_window import StoredWindow, iter_stored_samples
 from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.features.stored_window import StoredWindow, iter_stored_samples
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file

@@ -96,8 +96,8 @@ def _find_caption(
         fields: The sample's encoded fields, for ``describe``.
         analysis: Returns the stored analysis of the sample's segment, for ``describe``.
     """
-    # Samples of former algorithms are copied over a cut instead of being made again, and ``copied_from`` names the
-    # stored sample. Look that up by its id, because the copy may have another face track number.
+    # A sample that was copied over the cut, instead of being made again, names the stored sample in
+    # ``copied_from``. Look that up by its id, because the copy may have another face track number.
     if (origin := decision.copied_from) is not None:
         for old_row, caption in chain.from_iterable(earlier_captions.values()):
             if old_row["clip_id"] == origin.clip_id:

@@ -22,8 +22,8 @@ from transformers import (
     PreTrainedTokenizerFast,
 )
 
-from faceloom.captions.local_model import of_local_model
-from faceloom.captions.sources import Sample
+from faceloom.captioning.local_model import of_local_model
+from faceloom.captions.samples import Sample
 from faceloom.errors import UserError
 from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.schema import FRAMES

@@ -13,12 +13,12 @@ from functools import partial
 from logging import getLogger
 from pathlib import Path
 
+from faceloom.captioning.pictures import read_captioner_frames
+from faceloom.captioning.selection import CaptionAnswer, CaptionFailureCounter
 from faceloom.captions.prompts.descriptions import SampleDescription, describe_samples
-from faceloom.captions.prompts.fallback import needs_captioner
-from faceloom.captions.prompts.pictures import read_captioner_frames
+from faceloom.captions.prompts.fallback import CAPTIONS_COMMAND_MEASURED
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter, iter_kept_samples
-from faceloom.captions.sources import CaptionImages, Sample
+from faceloom.captions.samples import CaptionImages, Sample, iter_kept_samples
 from faceloom.curation.pipeline.curated_source import COLUMNS, SourceFinder
 from faceloom.errors import UserError
 from faceloom.shards.contents.ledger_table import LedgerTable
@@ -72,7 +72,7 @@ def track_captioner_failures(
 class SampleCaptioningWork:
     """The samples of a dataset that the captioner should describe, and the storage of its answers.
 
-    This implements :class:`faceloom.captions.selection.CaptionWorkload`. The samples must already have placeholder
+    This implements :class:`faceloom.captioning.selection.CaptionWorkload`. The samples must already have placeholder
     captions. Dropped samples, and those of people who were not chosen, are skipped.
 
     Args:
@@ -182,6 +182,20 @@ class SampleCaptioningWork:
     def _find_pending_ids(self, captions: dict[str, Caption]) -> set[str]:
         """Return the ids of the samples among these captions that the captioner should describe."""
         clip_ids = (
-            clip_id for clip_id, caption in captions.items() if needs_captioner(caption, retry_failed=self._again)
+            clip_id for clip_id, caption in captions.items() if _needs_captioner(caption, retry_failed=self._again)
         )
         return {clip_id for clip_id in clip_ids if clip_id not in self._left_out_ids}
+
+
+def _needs_captioner(caption: Caption | None, *, retry_failed: bool) -> bool:
+    """Return whether the captioner should describe a sample, because its caption is measured or is the text of
+    ``--caption``.
+
+    A sample without a caption is not described.
+
+    Args:
+        retry_failed: Whether to retry a sample on which the captioner has failed.
+    """
+    if caption is None or caption.source.endswith(CAPTIONER_FAILED_SUFFIX):
+        return caption is not None and retry_failed
+    return is_placeholder_source(caption.source) or caption.source == CAPTIONS_COMMAND_MEASURED

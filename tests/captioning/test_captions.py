@@ -11,10 +11,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.captions import sources
-from faceloom.captions.measured import describe
-from faceloom.captions.thread_runner import give_captions
-from faceloom.captions.user_table import match_caption_table
+from faceloom.captioning import sources
+from faceloom.captioning.sentence import describe
+from faceloom.captioning.thread_runner import give_captions
+from faceloom.captioning.user_table import match_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
@@ -136,7 +136,7 @@ def test_a_model_sees_four_frames_and_says_what_they_show(dataset, endpoint, run
     ("reply", "reason"), [((307, ""), "307"), ((401, "no key"), "401: .*no key"), ((200, " "), "the answer is empty")]
 )
 def test_a_source_that_only_fails_ends_the_run_with_its_reason(dataset, endpoint, reply, reason, monkeypatch):
-    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 2)
+    monkeypatch.setattr("faceloom.captioning.selection._MAX_CONSECUTIVE_FAILURES", 2)
     endpoint.replies = [(200, "A man talks."), reply]
     source = sources.of_model(f"http://127.0.0.1:{endpoint.server_port}", "see", "?", None, 1)
     assert give_captions(dataset, source, replace=True, report=lambda *_: None)["see"] == 1

@@ -10,15 +10,8 @@ import numpy as np
 import torch
 from transformers import MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING, AutoConfig, AutoModelForImageTextToText, AutoProcessor
 
-from faceloom.captions.sources import (
-    MAX_TOKENS,
-    TOKEN_LIMITS,
-    CaptionSource,
-    Sample,
-    caption_in,
-    find_model,
-    pictures_of,
-)
+from faceloom.captioning.sources import MAX_TOKENS, TOKEN_LIMITS, CaptionSource, caption_in, find_model, pictures_of
+from faceloom.captions.samples import Sample
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
 from faceloom.host.gpu.errors import is_gpu_full

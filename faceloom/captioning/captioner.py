@@ -4,18 +4,23 @@ With a trigger word, the captioner is told not to describe the person's looks.
 """
 
 import os
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from rich.console import Console
 
-from faceloom.captions import sources
-from faceloom.captions.endpoint import list_served_models
-from faceloom.captions.prompts.captioner_requests import strip_max_tokens_hint
-from faceloom.captions.selection import CaptionWorkload
-from faceloom.captions.thread_runner import request_captions
+from faceloom.captioning import sources
+from faceloom.captioning.captioner_requests import SampleCaptioningWork, strip_max_tokens_hint
+from faceloom.captioning.endpoint import list_served_models
+from faceloom.captioning.migrations import get_hashed_wording
+from faceloom.captioning.pictures import SOURCE_FRAME_READER
+from faceloom.captioning.selection import CaptionWorkload
+from faceloom.captioning.thread_runner import request_captions
+from faceloom.captions.prompts.view import ClipFormat
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.ingest.sidecars.captions import catalogue_captions
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.format.leases import lease_for_writing
@@ -103,11 +108,7 @@ class BuildCaptioner:
     def __init__(self, captioner: str, *, trigger: bool, of_stills: bool = False) -> None:
         self.argument = captioner
         self.question = WITHOUT_LOOKS if trigger else sources.PROMPT
-
-        # The default question has been reworded. The fingerprint uses its earlier wording, so that stored answers stay
-        # valid.
-        wording = sources.ORIGINAL_PROMPTS.get(self.question, self.question)
-        self.fingerprint = fingerprint(captioner=captioner, question=wording)
+        self.fingerprint = fingerprint(captioner=captioner, question=get_hashed_wording(self.question))
         if of_stills:
             self.question = _STILL_WITHOUT_LOOKS if trigger else _STILL_WITH_LOOKS
         self._name: str | None = None
@@ -131,11 +132,29 @@ class BuildCaptioner:
                 self._name = self._connect_to_server()
             else:
                 # Imported late, because it imports torch.
-                from faceloom.captions.local_model import refuse_unusable_model
+                from faceloom.captioning.local_model import refuse_unusable_model
 
                 refuse_unusable_model(folder, f"--captioner {self.argument}")
                 self._name = folder.name if folder == Path(self.argument) else self.argument
         return self._name
+
+    def caption_samples(
+        self, root: Path, view: ClipFormat, console: Console, address: str | None, *, retry_failed: bool
+    ) -> None:
+        """Replace the placeholders of a complete dataset's samples with the captioner's answers.
+
+        Args:
+            view: The crop and length of the clips that the trainer gets.
+            address: The Ray cluster on which a local model runs.
+            retry_failed: Retry the samples on which the captioner has failed before.
+        """
+        work = SampleCaptioningWork(root, view, retry_failed=retry_failed)
+        if work.is_needed():
+            work.name = self.check()
+            with closing(SOURCE_FRAME_READER):
+                self.ask(root, work, console, address)
+            with lease_for_writing(root, "build", "captions"):
+                catalogue_captions(root)
 
     def ask(
         self,
@@ -173,7 +192,7 @@ class BuildCaptioner:
                     ),
                 )
             return
-        from faceloom.captions.model_runner import CaptionModelRunner
+        from faceloom.captioning.model_runner import CaptionModelRunner
 
         connect(address)
         with progress_display(console, "running the captioner") as report:

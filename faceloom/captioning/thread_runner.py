@@ -10,8 +10,8 @@ from contextlib import ExitStack
 from functools import partial
 from threading import Event
 
-from faceloom.captions.selection import CaptionWorkload, DatasetCaptioning, request_caption
-from faceloom.captions.sources import CaptionSource
+from faceloom.captioning.selection import CaptionWorkload, DatasetCaptioning, request_caption
+from faceloom.captioning.sources import CaptionSource
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset

@@ -15,12 +15,12 @@ from pathlib import Path
 from PIL import Image
 from rich.console import Console
 
+from faceloom.captioning.captioner import BuildCaptioner
+from faceloom.captioning.captioner_requests import track_captioner_failures
+from faceloom.captioning.pictures import shrink_for_captioner
+from faceloom.captioning.selection import CaptionAnswer, CaptionFailureCounter
 from faceloom.captions.claims import classify_framing
-from faceloom.captions.prompts.captioner import BuildCaptioner
-from faceloom.captions.prompts.captioner_requests import track_captioner_failures
-from faceloom.captions.prompts.pictures import shrink_for_captioner
-from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter
-from faceloom.captions.sources import CaptionImages, Sample
+from faceloom.captions.samples import CaptionImages, Sample
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
@@ -108,7 +108,7 @@ def _set_fallback_caption(still: StillRow, caption_option: str | None, source_su
 
 
 class _StillCaptioningWork:
-    """A :class:`faceloom.captions.selection.CaptionWorkload` that writes its answers into the rows of stills.
+    """A :class:`faceloom.captioning.selection.CaptionWorkload` that writes its answers into the rows of stills.
 
     Args:
         caption_option: The text of ``--caption``, which a still gets if the captioner fails.

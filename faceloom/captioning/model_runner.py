@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from faceloom.captions.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
-from faceloom.captions.sources import Sample, find_model
+from faceloom.captioning.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
+from faceloom.captioning.sources import find_model
+from faceloom.captions.samples import Sample
 from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
 from faceloom.runtime.executor import Ref, count_resources, list_nodes
 from faceloom.runtime.pools.workers import WorkersConfig, pool_size
@@ -31,7 +32,7 @@ class _CaptionWorker:
     """The worker that holds one copy of the model."""
 
     def __init__(self, model: str, prompt: str, max_tokens: int | None) -> None:
-        from faceloom.captions.local_model import of_local_model  # The driver must not need torch.
+        from faceloom.captioning.local_model import of_local_model  # The driver must not need torch.
 
         self._source = of_local_model(model, prompt, max_tokens)
 

@@ -16,12 +16,13 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
+from faceloom.captioning.sources import sample_frames_evenly
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.captions.sources import Sample, sample_frames_evenly
+from faceloom.captions.samples import Sample
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.errors import UserError
-from faceloom.exports.reframing import Reframer, get_stored_crop
+from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.timeline import UnfitError, align_meta_times, match_curated_format, shown_frames, window_of
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.video import decode_video
@@ -67,7 +68,7 @@ class _SourceFrameReader:
 
                 # Without `shapes`, the crop is stored: either the one that curation chose for the export ("framed"), or
                 # the sample's own. Otherwise choose it among the shapes from the landmarks, as the export will.
-                if view.shapes is None:
+                if not isinstance(view.shapes, ExportCrops):
                     crop = get_stored_crop(window_meta) if view.crop == "framed" else window_of(window_meta)
                 else:
                     self._reframer = self._reframer or Reframer(view.shapes)

@@ -8,10 +8,11 @@ from threading import Barrier, Thread
 import pytest
 from PIL import Image
 
-from faceloom.captions import sources
+from faceloom.captioning import sources
+from faceloom.captions.samples import Sample
 from faceloom.errors import UserError
 
-SAMPLE = sources.Sample("0", "0", {}.get)
+SAMPLE = Sample("0", "0", {}.get)
 
 
 def answer(content, reason="stop", **more):

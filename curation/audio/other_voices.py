@@ -19,9 +19,9 @@ from faceloom.curation.audio.roles import (
     describe_other_voice,
 )
 from faceloom.errors import UserError
-from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.ledger_table import BLOCK_COLUMN, LedgerTable
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import find_measure, join_measure_values, read_measure_values
 

@@ -6,27 +6,27 @@ A *replacement* is a run with ``--replace``, which asks for every caption again.
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
 from logging import getLogger
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.captions.sources import ORIGINAL_PROMPTS, CaptionSource, Sample
+from faceloom.captioning.migrations import get_hashed_wording
+from faceloom.captioning.sources import CaptionSource
+from faceloom.captions.migrations import clean_captions
+from faceloom.captions.samples import Sample, iter_kept_samples
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure
-from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.presence import forget_lost_files
-from faceloom.shards.dataset import DatasetRecord, block_name, index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, block_name
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
-from faceloom.shards.derivation.samples import read_stored_field, refuse_unreadable_shard
+from faceloom.shards.derivation.samples import refuse_unreadable_shard
 from faceloom.shards.format.inventory import add_to_inventory
-from faceloom.shards.index import DamageError, Entry, read_index
-from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, clean_stored_caption
+from faceloom.shards.index import DamageError
+from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX, is_placeholder_source
 from faceloom.shards.side_tables.captions import (
     CAPTIONS_FOLDER,
@@ -37,8 +37,7 @@ from faceloom.shards.side_tables.captions import (
     read_captions,
     write_captions,
 )
-from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
-from faceloom.storage.location import location
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.whole_files import parquet_source, remove_folder, write_table
 
 logger = getLogger(__name__)
@@ -63,10 +62,7 @@ class ReplacementProgress:
 
     def __init__(self, root: Path, name: str, question: str) -> None:
         self._folder = root / PROGRESS_FOLDER
-
-        # The default prompt is hashed in its earlier wording, so that progress which was saved with that wording still
-        # counts.
-        self._metadata = {b"by": fingerprint(name=name, question=ORIGINAL_PROMPTS.get(question, question)).encode()}
+        self._metadata = {b"by": fingerprint(name=name, question=get_hashed_wording(question)).encode()}
         """The Parquet metadata that identifies the source and the question."""
 
     def read(self, block: int) -> set[str]:
@@ -299,52 +295,3 @@ class DatasetCaptioning:
         for block in sorted(self._counts_by_block):
             counts.update(self._counts_by_block[block])
         return counts
-
-
-def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
-    """Return stored captions without the refusals and the markup that earlier versions accepted as captions."""
-    return {
-        clip_id: Caption(text, caption.source)
-        for clip_id, caption in stored.items()
-        if (text := clean_stored_caption(*caption))
-    }
-
-
-def iter_kept_samples(root: Path, block: int, taken_down: TakedownKeys) -> Iterator[tuple[Sample, str | None]]:
-    """Yield each kept sample of a block, with its labels as JSON or None. Samples that were taken down are left out.
-
-    A sample reads its fields on demand, so it is small enough to be sent to a worker.
-
-    Args:
-        taken_down: Identifies the footage that was removed from the dataset by a takedown, and must stay out of it.
-    """
-    rows = next(LedgerTable(root, [block]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
-    entries_by_clip: dict[str, dict[str, Entry]] = {}
-    try:
-        for entry in read_index(index_path(root, block)).entries:
-            entries_by_clip.setdefault(entry.key, {})[entry.field] = entry
-    except DamageError as error:
-        raise _make_damage_error(root, error) from None
-    for row in rows:
-        read_sample_field = partial(
-            _read_sample_field, str(root.absolute()), block, entries_by_clip.get(row["clip_id"], {})
-        )
-        yield Sample(row["clip_id"], row["source_key"], read_sample_field), row.get("labels")
-
-
-def _read_sample_field(root: str, block: int, entries: Mapping[str, Entry], name: str) -> Any:
-    """Read and decode one field of a sample from its block's tar file. Raise :class:`UserError` if it is missing or
-    damaged.
-
-    Args:
-        entries: The index entries of the sample's fields, by name.
-    """
-    try:
-        return read_stored_field(tar_path(location(root), block), entries[name])
-    except (DamageError, KeyError, ValueError) as error:
-        raise _make_damage_error(root, error) from error
-
-
-def _make_damage_error(root: Path | str, error: Exception) -> UserError:
-    """Create the error for a damaged dataset, which tells the user to run ``faceloom verify``."""
-    return UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(root)}")

@@ -21,9 +21,9 @@ from faceloom.curation.audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEA
 from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.measure.view import Window
 from faceloom.errors import UserError
-from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.derivation.layer_plan import load_earlier_layer
 from faceloom.shards.derivation.samples import iter_base_samples, read_stored_field, whole_video

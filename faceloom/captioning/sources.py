@@ -1,7 +1,7 @@
 """The sources of captions: measurements, a user's table, or a vision-language model behind an endpoint.
 
 Each is a :class:`CaptionSource`. For a model that runs on this machine, see
-:mod:`faceloom.captions.local_model`.
+:mod:`faceloom.captioning.local_model`.
 """
 
 import base64
@@ -11,13 +11,14 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 from PIL import Image
 
-from faceloom.captions.endpoint import ChatEndpoint
-from faceloom.captions.measured import describe
+from faceloom.captioning.endpoint import ChatEndpoint
+from faceloom.captioning.sentence import describe
+from faceloom.captions.samples import CaptionImages, Sample
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, is_refusal, unwrap_reply
@@ -25,14 +26,12 @@ from faceloom.shards.video import decode_video
 from faceloom.weights import hub
 from faceloom.weights.permissions import check_readable
 
-_PROMPT_TEMPLATE = (
+PROMPT_TEMPLATE = (
     "These pictures are frames of one video, in their order. Describe it in one or two sentences, as a caption to train a "
     "video model with: {}, what the person does, the clothes, the light and the surroundings. Answer with the caption only."
 )
-PROMPT = _PROMPT_TEMPLATE.format("the framing, what the person looks like (give no name)")
+PROMPT = PROMPT_TEMPLATE.format("the framing, what the person looks like (give no name)")
 """The default prompt for a vision-language model."""
-ORIGINAL_PROMPTS = {PROMPT: _PROMPT_TEMPLATE.format("who is seen and how")}
-"""Maps the default prompt to its earlier wording. Fingerprints use that, so that nobody pays for the same answers again."""
 _NUM_FRAMES = 4
 """The number of frames of a sample that a model sees."""
 MAX_TOKENS = 1024
@@ -40,38 +39,6 @@ MAX_TOKENS = 1024
 TOKEN_LIMITS = (MAX_TOKENS, 4096, 16384)
 """The ascending token limits that make room for a reasoning model, unless the user sets a limit."""
 _REASONING_START_PATTERN = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
-
-
-class CaptionImages(NamedTuple):
-    """The images that a model sees instead of frames of the sample's video.
-
-    Attributes:
-        load_images: Loads the images.
-        prompt_prefix: A text that is put before the prompt.
-    """
-
-    load_images: Callable[[], list[Image.Image]]
-    prompt_prefix: str = ""
-
-
-@dataclass(frozen=True)
-class Sample:
-    """A kept sample for which a caption is requested.
-
-    Attributes:
-        source_key: The name of the video from which it comes.
-        field: Returns one of the sample's stored fields, such as ``video.mp4``, by name.
-    """
-
-    clip_id: str
-    source_key: str
-    field: Callable[[str], Any]
-    images: CaptionImages | None = None
-    """Images that replace the frames of the sample's video, if any, as when a still is captioned."""
-
-    def question(self, prompt: str) -> str:
-        """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
-        return prompt if self.images is None else f"{self.images.prompt_prefix} {prompt}".lstrip()
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from faceloom.features.read_measures import read_measure_rows
+from faceloom.shards.contents.measure_rows import read_measure_rows
 
 ACOUSTICS_MEASURE = "acoustics"
 MUSIC_COLUMN = "acoustics_music"
