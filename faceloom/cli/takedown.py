@@ -43,8 +43,6 @@ _UNRESOLVED_NOUNS = {
     "unexplained": ("folder with unexplained files", "folders with unexplained files"),
 }
 """The singular and plural for each kind of problem that :meth:`TakedownPlan.count_unresolved` counts."""
-_RELATIONS = {"second cut": "build that reuses", "origin": "build reused by", "run": "training run on"}
-"""How a derivative relates to its dataset, for those stored kinds whose name does not explain itself."""
 _UNREACHABLE_PLACES = (
     "the original footage, including files inside archives, and any other manifests, video lists and tables of pairs",
     "other audit pages and contact sheets",
@@ -295,7 +293,7 @@ def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> I
         )
         yield f"these folders may still contain the footage{advice if unnamed_derivatives else ''}:"
         for derivative in takedown_plan.left:
-            relation = _RELATIONS.get(derivative.entry.kind, f"{derivative.entry.kind} of")
+            relation = derivative.entry.traits.relation
             origin_text = f"a build reused by {derivative.origin}" if derivative.entry.through else derivative.origin
             yield f"  {derivative.path}: {derivative.problem or f'{relation} {origin_text}'}"
     if links := takedown_plan.links:

@@ -1,6 +1,6 @@
 """Find what was made from a dataset, and check that each folder still holds what the dataset has recorded.
 
-A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
+A rebuild also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
 if the origin can no longer be found.
 
 An entry stores the derivative's absolute ``path``, and unless either is remote, also its path ``relative`` to the
@@ -12,14 +12,14 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import assert_never
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path
 from faceloom.lineage.originals import list_original_states, list_state_ids
 from faceloom.lineage.ownership import UnknownOwnerError, find_other_owner, read_source_entries
 from faceloom.lineage.registration import find_repacks, list_run_sources
-from faceloom.lineage.runs import find_run_samples
-from faceloom.lineage.uses import RUN_RECORD_FILE
+from faceloom.lineage.uses import RUN_RECORD_FILE, read_uses_of_dataset
 from faceloom.shards.contents.new_dataset import is_unfinished_dataset
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
@@ -28,10 +28,10 @@ from faceloom.shards.format.build_folder import (
     EXPORT_RECORD_NAME,
 )
 from faceloom.shards.format.export_origin import ExportOrigin
+from faceloom.shards.side_tables.derivative_kinds import Kind
 from faceloom.shards.side_tables.derivatives import (
     DERIVATIVES_FOLDER,
     Derivative,
-    Kind,
     list_derivative_files,
     read_derivative,
     register_derivative,
@@ -40,9 +40,6 @@ from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names, read_bytes, remove_files, resolve
 
 _ORPHAN_PROBLEM = "its dataset no longer exists, so a takedown cannot clean it; delete it"
-_UNFINISHED_PROBLEM = (
-    "a repack was interrupted here, so delete this folder; if the repack is still running, wait for it"
-)
 _UNCONFIRMED_PROBLEM = (
     "it does not record that it was made from {}; if it was, add it to the command; to stop tracking it, run: {}"
 )
@@ -75,14 +72,14 @@ class LocatedDerivative:
     @property
     def is_dataset(self) -> bool:
         """Whether this is a dataset, which has samples and derivatives of its own."""
-        return self.entry.kind in ("repack", "second cut", "origin")
+        return self.entry.traits.content == "dataset"
 
     @property
     def is_upstream(self) -> bool:
         """Whether this is a build that the dataset has reused, or was made from such a build. A takedown cleans
         these only if they are named.
         """
-        return self.entry.kind == "origin" or self.entry.through is not None
+        return self.entry.traits.points_back or self.entry.through is not None
 
 
 def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[LocatedDerivative]:
@@ -93,7 +90,7 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
     takedown can clean them.
 
     Args:
-        named: The folders that the user has named. A repack or second cut that has moved may be one of them.
+        named: The folders that the user has named. A repack or rebuild that has moved may be one of them.
     """
     derivatives = []
     for file in list_derivative_files(root):
@@ -102,10 +99,10 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
         except (UserError, OSError) as error:  # A bad entry must not keep somebody in the dataset.
             yield LocatedDerivative(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
-        if entry.kind == "original":  # What is taken down from a repack need not leave its build.
+        if not entry.traits.is_followed:
             continue
         # A dataset that has moved is recognised among the named folders by its id. That works only if the id differs
-        # from that of `root`: a second cut with the same settings has the same id, so a backup of `root` would be
+        # from that of `root`: a rebuild with the same settings has the same id, so a backup of `root` would be
         # mistaken for it. Otherwise, try a named folder only if it is at the recorded path.
         is_distinctive = entry.dataset_id not in (None, record.id)
         extra_paths = [path for path in named if is_distinctive or str(resolve(path)) == entry.path]
@@ -113,12 +110,12 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
         is_named = resolve(derivative.path) in map(resolve, named)
         is_exempt = derivative.problem or derivative.is_upstream or is_named
         derivative = derivative if is_exempt else _check_ownership(derivative, record, named)
-        if entry.kind != "unfinished":
+        if not entry.traits.is_temporary:
             derivatives.append(derivative)
         elif not derivative.is_gone:
             # If the folder cannot be looked into, no takedown will notice when it is gone.
             advice = f"; {_advise_on_forgetting(root, entry)}" if derivative.problem else ""
-            derivatives.append(replace(derivative, problem=_UNFINISHED_PROBLEM + advice))
+            derivatives.append(replace(derivative, problem=entry.traits.manual_remedy + advice))
 
     # ``through`` is None for the dataset's own derivatives, so these are always yielded.
     located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
@@ -128,7 +125,7 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
 
 
 def record_origin(root: Path, origin: Path) -> None:
-    """Record in the second cut ``root`` that it reuses ``origin``, and also what was made from ``origin``.
+    """Record in the rebuild ``root`` that it reuses ``origin``, and also what was made from ``origin``.
 
     The user may delete the origin alone, and a takedown should then still know of its derivatives.
     """
@@ -138,12 +135,8 @@ def record_origin(root: Path, origin: Path) -> None:
     )
     for derivative in (*find_own_export(origin, record), *find_derivatives(origin, record, ())):
         entry = derivative.entry
-        # A run keeps its checkpoints in any case, so only its validation videos are recorded.
-        kind = entry.kind
-        path = derivative.path
-        if kind == "run":
-            kind = "evaluation"
-            path = path / "validation"
+        kind, subfolder = entry.traits.inherited_as or (entry.kind, None)
+        path = derivative.path / subfolder if subfolder else derivative.path
         is_usable = derivative.problem in ("", _ORPHAN_PROBLEM) and not derivative.owner
         if is_usable and resolve(path) != resolve(root) and file_names(path):
             inherited_entry = Derivative.from_output(root, kind, path, entry.dataset_id)
@@ -167,7 +160,7 @@ def locate_derivative(
             with suppress(FileNotFoundError, NotADirectoryError):
                 if _is_derivative_at(path, entry, root, record):
                     is_ahead = (
-                        entry.kind == "export"
+                        entry.traits.content == "export"
                         and not entry.through
                         and bool(ExportOrigin.load(path).find_stale_blocks(record))
                     )
@@ -218,7 +211,7 @@ def _check_ownership(
         if not is_confirmed:
             problem = _UNCONFIRMED_PROBLEM.format(root, format_command("verify", root, "--forget", DERIVATIVES_FOLDER))
             return replace(derivative, problem=problem, is_gone=True)
-    sources = list_run_sources(path) if derivative.entry.kind == "run" else ()
+    sources = list_run_sources(path) if derivative.entry.traits.content == "run" else ()
     try:
         return replace(derivative, owner=find_other_owner(root, record, derivative.entry, path, sources, named))
     except UnknownOwnerError as error:
@@ -282,7 +275,7 @@ def _prune_entries(root: Path, only_paths: Collection[str] | None = None) -> lis
             path_by_stale_file[file] = str(file)
             continue
         derivative = locate_derivative(root, record, entry)
-        if entry.kind in ("repack", "second cut") and not (derivative.problem or derivative.is_upstream):
+        if entry.traits.is_derived_dataset and not (derivative.problem or derivative.is_upstream):
             derivative = _check_ownership(derivative, record)
         if derivative.is_gone:
             path_by_stale_file[file] = entry.path
@@ -295,17 +288,21 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
 
     Errors from reading the folder, including ``FileNotFoundError``, are passed on.
     """
-    if resolve(path) == resolve(root):  # A second cut has taken the place of its origin.
+    if resolve(path) == resolve(root):  # A rebuild has taken the place of its origin.
         return False
 
-    # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
-    if entry.kind == "export":
-        return ExportOrigin.load(path).is_from_dataset(record) or entry.through is not None
-    if entry.kind == "unfinished":
-        return is_unfinished_dataset(path)
-    if entry.kind == "evaluation":
-        return bool(file_names(path))
-    if entry.kind == "run":
-        return find_run_samples(path, root, record) is not None
-    read_bytes(path / RECORD_NAME)  # Its error tells a missing dataset from one that cannot be read.
-    return entry.dataset_id in (None, DatasetRecord.load(path).id)
+    match entry.traits.content:
+        case "dataset":
+            read_bytes(path / RECORD_NAME)  # Its error tells a missing dataset from one that cannot be read.
+            return entry.dataset_id in (None, DatasetRecord.load(path).id)
+        case "export":
+            # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
+            return ExportOrigin.load(path).is_from_dataset(record) or entry.through is not None
+        case "run":
+            return bool(read_uses_of_dataset(path, root, record))
+        case "sample files":
+            return bool(file_names(path))
+        case "unfinished dataset":
+            return is_unfinished_dataset(path)
+        case content:
+            assert_never(content)

@@ -12,9 +12,9 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.side_tables.derivative_kinds import Kind
 from faceloom.shards.side_tables.derivatives import (
     Derivative,
-    Kind,
     list_derivative_files,
     read_derivative,
     register_derivative,
@@ -132,7 +132,7 @@ def register_evaluation(root: Path, folder: Path) -> None:
 def _find_neighbouring_originals(root: Path, record: DatasetRecord) -> Iterator[tuple[Path, DatasetRecord]]:
     """Yield the originals in the repack's parent folder that have recorded this repack.
 
-    This is the fallback if a repack has no working link: earlier releases wrote none, and a build may have been renamed.
+    This is the fallback if a repack has no working link, as when its build was renamed.
     """
     folder = resolve(root).parent
     with suppress(*UNREADABLE):

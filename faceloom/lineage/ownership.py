@@ -4,9 +4,8 @@ A copy of a dataset has the same id and the same entries, and somebody else's da
 what the derivative itself records about its source counts first. For example, if ``talks`` is copied to ``backup``,
 both list the same repack, but it belongs to ``talks`` for as long as that exists and lists it.
 
-An entry of the kind ``second cut`` points to a build that reuses the dataset (``--reuse``). That build points back with
-an entry of the kind ``origin``, as a repack does with ``original``. An entry's *owner* is the dataset that wrote it. An
-entry with ``through`` points to something that was made from an origin of the dataset, and not from the dataset itself.
+An entry's *owner* is the dataset that wrote it. An entry with ``through`` points to something that was made from a
+build that the dataset has reused, and not from the dataset itself.
 """
 
 from collections.abc import Iterable
@@ -33,7 +32,7 @@ class UnknownOwnerError(UserError):
 
 def read_source_entries(dataset: Path) -> list[Derivative]:
     """Return the readable entries of a dataset that point to the datasets from which it was repacked or built."""
-    return [entry for entry in iter_readable_derivatives(dataset) if entry.kind in ("original", "origin")]
+    return [entry for entry in iter_readable_derivatives(dataset) if entry.traits.points_back]
 
 
 def find_other_owner(
@@ -63,7 +62,7 @@ def find_other_owner(
     states = list_state_ids(record)
     places = [str(resolve(source)) for source in sources]
     openable_places = {*places, *(str(resolve(folder)) for folder in named)}
-    if entry.kind in ("repack", "second cut"):
+    if entry.traits.is_derived_dataset:
         for source in read_source_entries(path):
             with suppress(*UNREADABLE):
                 openable_places.update(

@@ -29,6 +29,7 @@ from faceloom.lineage.originals import (
     find_datasets,
     find_originals,
     list_original_states,
+    list_state_ids,
 )
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord, TakedownEntry
@@ -120,6 +121,18 @@ def read_uses(
         return []
     uses = list_uses(record, search_paths, read_stored_uses(run), branches)
     return [use for use in uses if include_rehearsals or not (use.is_training and record.get("rehearsal"))]
+
+
+def read_uses_of_dataset(run: Path, root: Path, record: DatasetRecord) -> list[DatasetUse]:
+    """Return the uses of a run that concern the dataset ``root``, or may. Errors from :func:`read_uses` are passed on."""
+    # A use concerns ``root`` if it has a state that ``root`` has had, or if its first folder is ``root``. A use whose
+    # samples are unknown counts too, because its dataset may be a repack of ``root``.
+    state_ids = list_state_ids(record)
+    return [
+        use
+        for use in read_uses(run, [root])
+        if use.samples is None or state_ids.intersection(use.states) or resolve(root) in use.folders[:1]
+    ]
 
 
 def list_uses(

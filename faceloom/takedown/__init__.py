@@ -17,8 +17,8 @@ Terms for a dataset:
   outcome.
 - The *analysis* holds the shots, faces and landmarks that curation has stored. A *layer* is a group of sample fields
   with its own tars, such as latents. A *still* is a single image of a person for training.
-- A *cut* is one build of some footage, a *repack* is a dataset made of another's samples, and a *copy* is the same
-  footage in another file.
+- A *rebuild* is a build that reuses another, a *repack* is a dataset made of another's samples, and a *copy* is the
+  same footage in another file.
 
 Terms for a takedown:
 

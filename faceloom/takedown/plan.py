@@ -4,7 +4,7 @@
 
 The *selection* holds the ledger rows of all datasets, with the reason for removing each, which is empty for a row that
 stays. A *mark* is a key with the time and position of a removed face track, by which the *matcher* finds that face in
-other cuts.
+other builds.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -43,7 +43,7 @@ from faceloom.takedown.search.leftovers import (
     read_leftover_face_tracks,
 )
 from faceloom.takedown.search.namesakes import refuse_ambiguous_people, refuse_namesakes
-from faceloom.takedown.search.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
+from faceloom.takedown.search.other_builds import SURE_MATCH, TRACK_MARK, CrossBuildMatcher, split_by_tables
 from faceloom.takedown.search.people_shown import TrackSummary, list_source_tracks
 from faceloom.takedown.search.recognition import (
     RecognisedFaceTracks,
@@ -100,7 +100,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     if not request:
         taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
 
-    # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
+    # Choose what the request names, and then the same tracks in other builds, their copies, and the replaced rows.
     refuse_ambiguous_people(ledger, roots, request.persons)
     named_indices = [index for index, root in enumerate(roots) if root not in derived]
     videos = VideoIdentities(surveys, ledger, receipts_by_dataset, named_indices, is_repeat=not request)
@@ -117,7 +117,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     }
     earlier_receipts = [*chain(same_request_receipts, *receipts_by_person.values())]
     earlier_keys = _join_keys(earlier_receipts)
-    matcher = CrossCutMatcher(surveys, ledger, receipts_by_dataset, earlier_receipts)
+    matcher = CrossBuildMatcher(surveys, ledger, receipts_by_dataset, earlier_receipts)
     taken_down_tracks = [selection.list_tracks(dataset_index, "taken down") for dataset_index in range(len(roots))]
     people, known_persons = recognise_people(
         roots,
@@ -137,9 +137,9 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     refuse_namesakes(
         ledger, selection.reasons, {index: roots[index] for index in named_indices if not videos.originals[index]}
     )
-    people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher, videos)
+    people = _choose_tracks_in_other_builds(roots, people, selection, "track", matcher, videos)
     _choose_copies(selection, roots)
-    people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher, videos)
+    people = _choose_tracks_in_other_builds(roots, people, selection, "copy", matcher, videos)
     selection.add_replaced()
 
     # A source whose block was emptied has no ledger row, and is known only by its face tracks.
@@ -398,15 +398,15 @@ def _choose_copies(selection: TakedownSelection, roots: Sequence[Path]) -> None:
         selection.add_same_footage(dataset_index, read_copies(root))
 
 
-def _choose_tracks_in_other_cuts(
+def _choose_tracks_in_other_builds(
     roots: Sequence[Path],
     people: Sequence[RecognisedFaceTracks],
     selection: TakedownSelection,
     why: str,
-    matcher: CrossCutMatcher,
+    matcher: CrossBuildMatcher,
     videos: VideoIdentities,
 ) -> list[RecognisedFaceTracks]:
-    """Find the tracks that are chosen for the reason ``why`` in other cuts of their footage, and choose the sure matches.
+    """Find the tracks that are chosen for the reason ``why`` in other builds of their footage, and choose the sure matches.
 
     Args:
         people: The recognised face tracks of each dataset.

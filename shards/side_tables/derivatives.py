@@ -1,9 +1,7 @@
 """Record in ``derivatives/`` where everything that was made from a dataset lies, so that a takedown can find it.
 
-A takedown also removes its footage or person from these *derivatives*: exports, training runs, evaluations, repacks and
-*second cuts* (builds that reuse this one). The links also point back: a second cut records the builds that it reuses as
-its *origins*, and a repack records its *originals*. While a repack is being written, its folder is recorded as
-*unfinished*.
+A takedown also removes its footage or person from these *derivatives*, such as exports and training runs. Some entries
+point back instead, to the datasets that this one was made from. ``derivative_kinds.py`` declares the kinds of entry.
 
 Each entry has a file of its own, so writers need no lock.
 """
@@ -14,7 +12,6 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from logging import getLogger
 from pathlib import Path
-from typing import Literal
 from urllib.parse import urlsplit
 
 from pydantic import Field
@@ -22,6 +19,7 @@ from pydantic import Field
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.record import SealedRecord
+from faceloom.shards.side_tables.derivative_kinds import DERIVATIVE_KINDS, DerivativeKind, Kind
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
@@ -31,7 +29,6 @@ logger = getLogger(__name__)
 DRIVEN_BY_SEPARATOR = ".driven-by."
 """Joins two sample ids in the name of a validation video. A takedown of either sample deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
-Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original", "unfinished"]
 
 
 class Derivative(SealedRecord):
@@ -51,11 +48,11 @@ class Derivative(SealedRecord):
     """For a training run, the number of blocks that the dataset had when the run began."""
     owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
     """The path back to the dataset that wrote this entry, which distinguishes that dataset from copies of it. It is
-    absolute if either is remote. Releases up to 0.7.0 stored it only for exports.
+    absolute if either is remote. Any entry may lack it.
     """
     through: str | None = Field(None, exclude_if=lambda through: through is None)
     """If the derivative was made not from this dataset but from one of its origins, the file name of that origin's
-    entry. A second cut copies its origin's entries, so that a takedown still finds these derivatives after the user has
+    entry. A rebuild copies its origin's entries, so that a takedown still finds these derivatives after the user has
     deleted the origin. Such an entry counts only when the origin is gone.
     """
 
@@ -66,20 +63,23 @@ class Derivative(SealedRecord):
         """Create the entry with which the dataset ``root`` points to the folder ``out``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
         owner: str | None = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
-        if kind in ("original", "origin") and relative is not None:
+        if DERIVATIVE_KINDS[kind].points_back and relative is not None:
             owner = None  # It is not needed, and would make equal repacks in different folders differ.
         return cls(
             kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
         )
 
     @property
+    def traits(self) -> DerivativeKind:
+        """The row of :data:`DERIVATIVE_KINDS` for the entry's kind."""
+        return DERIVATIVE_KINDS[self.kind]
+
+    @property
     def name(self) -> str:
         """The name of the entry's file in ``derivatives/``."""
-        # An entry with the same identity replaces the old one. That of a repack includes the dataset's id, so a new
-        # repack at the same path gets an entry of its own.
-        identity = os.fsencode(
-            f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}{self.through or ''}"
-        )
+        # An entry with the same identity replaces the old one.
+        dataset_id = self.dataset_id if self.traits.is_named_by_id else ""
+        identity = os.fsencode(f"{self.kind} {self.relative or self.path} {dataset_id}{self.through or ''}")
         return f"{hashlib.sha256(identity).hexdigest()[:16]}.json"
 
     def list_candidate_paths(self, root: Path) -> list[Path]:
@@ -113,7 +113,7 @@ def is_near(path: str, root: Path) -> bool:
 def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> bool:
     """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
 
-    No warning is logged for an entry of the kind ``original`` or ``unfinished``.
+    The warning is omitted unless the kind has ``warns_if_unrecorded``.
 
     Args:
         replaces: Whether to overwrite an existing entry with the same file name.
@@ -133,8 +133,7 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
                 file.parent.chmod(root.stat().st_mode)
         write_atomic(file, derivative.to_bytes())
     except (OSError, UserError, NotImplementedError, ValueError) as error:
-        # A training run reports it if it cannot find the original build, and a repack warns when it is finished.
-        if derivative.kind in ("original", "unfinished"):
+        if not derivative.traits.warns_if_unrecorded:
             return False
         reason = getattr(error, "strerror", None) or error
         logger.warning(

@@ -153,7 +153,7 @@ def key_of(kind: str, name: str) -> str:
     - ``beside``: a track that stays, but whose crop may show the person.
     - ``archive``: an archive of footage, named by its path.
 
-    For more kinds, see :func:`make_content_keys`, and ``identity.py`` and ``other_cuts.py`` of the takedown's search.
+    For more kinds, see :func:`make_content_keys`, and ``identity.py`` and ``other_builds.py`` of the takedown's search.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 

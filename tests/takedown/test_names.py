@@ -13,6 +13,7 @@ from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.step import find_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.derivative_kinds import REBUILD
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys, write_receipt
@@ -100,7 +101,7 @@ def test_a_namesake_that_has_lost_a_track_keeps_the_other_one(jan, tmp_path):
 @pytest.mark.parametrize("request_", [Request(sources=("01.mp4",)), Request(persons=("anna",))])
 def test_a_build_that_reuses_the_dataset_keeps_its_own_video_of_that_name(feb, tmp_path, run, request_):
     jan = make(tmp_path / "jan", ("01.mp4", "1:a", "anna", "set", "anna"), ("02.mp4", "2:a", "bob"))
-    register_derivative(jan, Derivative.from_output(jan, "second cut", feb))
+    register_derivative(jan, Derivative.from_output(jan, REBUILD, feb))
     register_derivative(feb, Derivative.from_output(feb, "origin", jan))
     arguments = ("--source", *request_.sources) if request_.sources else ("--person", *request_.persons)
 

@@ -13,6 +13,7 @@ from faceloom.exports.plan import prepare
 from faceloom.lineage.registration import adopt_derivatives
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.side_tables.derivative_kinds import REBUILD
 from faceloom.shards.side_tables.derivatives import (
     Derivative,
     list_derivative_files,
@@ -99,7 +100,7 @@ def test_a_copy_of_a_dataset_leaves_the_export_of_its_build_alone(tmp_path, run)
     assert (code, str(target) in told, clip.is_symlink()) == (1, True, False)
 
 
-@pytest.mark.parametrize(("kind", "knows_id"), [("repack", True), ("second cut", False)])
+@pytest.mark.parametrize(("kind", "knows_id"), [("repack", True), (REBUILD, False)])
 def test_the_records_of_another_dataset_do_not_reach_mine(root, packed, tmp_path, run, kind, knows_id):
     theirs = make(tmp_path / "theirs", [decision("a"), decision("z")], latents=False)
     for mine in (root, packed):

@@ -5,6 +5,8 @@ The entries of the folders that the user has named are followed recursively.
 A copy of a dataset has the same id and entries as the dataset itself. An entry is followed only from the dataset that
 the derivative was made from, unless that no longer exists. Several backups may then claim one export, which must follow
 only one of them, or it could lose clips that an older backup lacks.
+
+A repack's *held-out half* is the validation dataset that was split off when it was made.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,6 +24,7 @@ from faceloom.lineage.discovery import (
     locate_derivative,
 )
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.side_tables.derivative_kinds import Content
 from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
@@ -79,12 +82,16 @@ class TakedownReach:
         """Return whether the takedown cleans ``derivative``."""
         if derivative.is_dataset:
             return not derivative.problem and resolve(derivative.path) in map(resolve, self.datasets)
-        is_searched = derivative.origin in self.datasets and derivative.entry.kind != "evaluation"
+        is_searched = derivative.origin in self.datasets and not derivative.entry.traits.manual_remedy
         return (
             not derivative.problem
             and is_searched
             and (self._everywhere or resolve(derivative.path) in self._named_paths)
         )
+
+    def list_holding(self, content: Content) -> list[LocatedDerivative]:
+        """Return the derivatives whose folders hold ``content``, whether the takedown reaches them or not."""
+        return [derivative for derivative in self.derivatives if derivative.entry.traits.content == content]
 
     def rank(self, derivative: LocatedDerivative) -> tuple[int, ...]:
         """Return a sort key for choosing the dataset with which an export is synchronised, if several copies of that
@@ -189,7 +196,9 @@ class TakedownReach:
             for derivative in self.derivatives
             if not derivative.problem and resolve(derivative.path) == resolve(folder)
         }
-        if matches[0].entry.kind == "export":  # An export follows one dataset, although a backup has the same id.
+        if (
+            matches[0].entry.traits.content == "export"
+        ):  # An export follows one dataset, although a backup has the same id.
             matches = [] if known_origins.intersection(self.datasets) else [min(matches, key=self.rank)]
         for derivative in matches:
             if derivative.origin not in known_origins:

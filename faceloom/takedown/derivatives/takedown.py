@@ -23,6 +23,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
+from typing import assert_never
 
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.errors import UserError
@@ -32,12 +33,12 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.discovery import LocatedDerivative
 from faceloom.lineage.registration import adopt_derivatives
-from faceloom.lineage.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.format.layer_files import list_stored_layers, parse_shard_name
 from faceloom.shards.layers import layer_command
 from faceloom.shards.schema import BASE_LAYER, CLIP_ID
+from faceloom.shards.side_tables.derivative_kinds import VALIDATION_FOLDER
 from faceloom.shards.side_tables.receipts import (
     LinkedFile,
     Receipt,
@@ -50,6 +51,7 @@ from faceloom.storage.archives.index import remove_indexes
 from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import file_sizes, remove_files, resolve
 from faceloom.takedown.derivatives.reach import TakedownReach
+from faceloom.takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom.takedown.erasure.build_files import lease_export, remove_taken_down
 from faceloom.takedown.erasure.layer_blocks import load_usable_layers
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
@@ -58,9 +60,6 @@ from faceloom.takedown.links import AffectedFiles, find_links, is_left
 from faceloom.takedown.plan import find, surely_lacks
 from faceloom.takedown.takedown import take_down
 
-_EVALUATION_PROBLEM = (
-    "an evaluation has copied some of the samples here; delete those files, their results and the evaluation's page"
-)
 _WHERE_PROBLEM = (
     "its record contains the person's name in its --where condition; delete it, and create it again without that name"
 )
@@ -85,11 +84,8 @@ class TakedownPlan:
         self._request = request
         # This cache is only for the plan. The reach's cache is not shared, as it was filled before any lease was held.
         self._load_record = cache(DatasetRecord.load)
-        self._samples_by_run = {
-            derivative: self._find_run_samples(derivative)
-            for derivative in reach.derivatives
-            if derivative.entry.kind == "run"
-        }
+        self._samples_by_run = {run: self._find_run_samples(run) for run in reach.list_holding("run")}
+        self._reached_exports = list(filter(reach.covers, reach.list_holding("export")))
         self._is_checked = checked
         self.unexplained: dict[Path, str] = {}
         """The reached folders whose files do not agree with their rows, each with the remedy. It is filled by
@@ -109,11 +105,7 @@ class TakedownPlan:
         }
         self.findings = replace(self.findings, found=tuple(self._found_by_dataset.values()))
 
-        self.runs = [
-            derivative
-            for derivative in reach.derivatives
-            if derivative.entry.kind == "run" and self._has_used_samples(derivative)
-        ]
+        self.runs = list(filter(self._has_used_samples, reach.list_holding("run")))
         """The training runs that have used any of the removed samples, or may have."""
         self.videos = [
             *dict.fromkeys(
@@ -121,11 +113,7 @@ class TakedownPlan:
             )
         ]
         """The validation videos to delete from the reached runs."""
-        reached_exports = {
-            resolve(derivative.path)
-            for derivative in filter(reach.covers, reach.derivatives)
-            if derivative.entry.kind == "export"
-        }
+        reached_exports = {resolve(export.path) for export in self._reached_exports}
         unreached = (
             derivative
             for derivative in reach.derivatives
@@ -138,9 +126,7 @@ class TakedownPlan:
             if not (derivative.is_gone and resolve(derivative.path) in unreached_by_path):
                 unreached_by_path[resolve(derivative.path)] = derivative
         self.left = [
-            replace(derivative, problem=derivative.problem or _EVALUATION_PROBLEM)
-            if derivative.entry.kind == "evaluation"
-            else derivative
+            replace(derivative, problem=derivative.problem or derivative.entry.traits.manual_remedy)
             for derivative in unreached_by_path.values()
         ]
         """The derivatives that the user must deal with: unreached ones that may hold the footage, and reached ones
@@ -277,12 +263,9 @@ class TakedownPlan:
         follows.
         """
         outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
-        exports = (
-            export for export in filter(self._reach.covers, self._reach.derivatives) if export.entry.kind == "export"
-        )
 
         # Several copies of a dataset may have recorded one export. It follows the one with the lowest rank.
-        for export in sorted(exports, key=self._reach.rank):
+        for export in sorted(self._reached_exports, key=self._reach.rank):
             listed_exports = (resolve(output.export) for output in outputs if output.export is not None)
             if resolve(export.path) not in listed_exports:
                 outputs.append(BuildOutputs(export.origin, export=export.path))
@@ -378,7 +361,7 @@ class TakedownPlan:
         """Return whether the ``--where`` condition that chose the samples of a derivative names a person who is taken
         down.
         """
-        where = read_record(derivative.path).where if derivative.entry.kind == "export" else None
+        where = read_record(derivative.path).where if derivative in self._reached_exports else None
         if derivative.is_dataset:
             where = self._load_record(derivative.path).config.get("repacked_from", {}).get("where")
 
@@ -386,37 +369,51 @@ class TakedownPlan:
         return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
     def _may_hold_footage(self, derivative: LocatedDerivative) -> bool:
-        """Return whether a derivative that the takedown does not reach may still hold the removed footage."""
-        # There are no findings if the derivative's dataset is not searched now. The derivative is then judged by
-        # whether that dataset still needs the takedown.
-        dataset_findings = self._found_by_dataset.get(derivative.origin)
-        if derivative.entry.kind == "run":
-            if dataset_findings is None:
-                return not self._is_clean(derivative.origin)
-            # Only validation videos count. A run's weights are reported in `runs`, but are not treated as footage.
-            return derivative in self.runs and bool(derivative.problem or self._list_removed_videos(derivative))
-        if derivative.problem:
-            return True
-        if derivative.entry.kind == "evaluation":
-            base = self._load_record(derivative.origin)
-            return (
-                bool(list_removed_sample_files(derivative.path, base, dataset_findings.rows))
-                if dataset_findings
-                else not self._is_clean(derivative.origin)
-            )
-        if derivative.is_dataset:
-            return not self._is_clean(derivative.path)
+        """Return whether a derivative that the takedown does not reach may still hold the removed footage.
 
-        # This is an export. It may hold the footage if its dataset does or did until now, or if it has missed a
-        # takedown.
-        if not self._is_clean(derivative.origin) if dataset_findings is None else dataset_findings.changes:
+        If its dataset is not searched now, it is judged by whether that dataset still needs the takedown.
+        """
+        match derivative.entry.traits.content:
+            case "run":
+                return self._may_run_hold_footage(derivative)
+            case _ if derivative.problem:
+                return True
+            case "dataset":
+                return not self._is_clean(derivative.path)
+            case "export":
+                return self._may_export_hold_footage(derivative)
+            case "sample files":
+                return self._may_files_hold_footage(derivative)
+            case "unfinished dataset":
+                return True
+            case content:
+                assert_never(content)
+
+    def _may_run_hold_footage(self, run: LocatedDerivative) -> bool:
+        """Return whether a training run may have validation videos of the removed samples. Its weights are reported in
+        ``runs``, but are not treated as footage.
+        """
+        if run.origin not in self._found_by_dataset:
+            return not self._is_clean(run.origin)
+        return run in self.runs and bool(run.problem or self._list_removed_videos(run))
+
+    def _may_files_hold_footage(self, folder: LocatedDerivative) -> bool:
+        """Return whether a folder may have files that are named after the removed samples."""
+        if (dataset_findings := self._found_by_dataset.get(folder.origin)) is None:
+            return not self._is_clean(folder.origin)
+        return bool(list_removed_sample_files(folder.path, self._load_record(folder.origin), dataset_findings.rows))
+
+    def _may_export_hold_footage(self, export: LocatedDerivative) -> bool:
+        """Return whether an export's dataset has the footage or had it until now, or the export has missed a takedown."""
+        dataset_findings = self._found_by_dataset.get(export.origin)
+        if not self._is_clean(export.origin) if dataset_findings is None else dataset_findings.changes:
             return True
 
         # The export records the checksum that its dataset had, and the number of the dataset's receipts that it has
         # applied.
-        record = read_record(derivative.path)
-        is_current = record.dataset == self._load_record(derivative.origin).checksum
-        return not is_current and record.takedowns < len(read_receipts(derivative.origin))
+        record = read_record(export.path)
+        is_current = record.dataset == self._load_record(export.origin).checksum
+        return not is_current and record.takedowns < len(read_receipts(export.origin))
 
     def _is_clean(self, root: Path) -> bool:
         """Return whether a dataset that is not searched now needs nothing from this takedown.
@@ -451,7 +448,7 @@ class TakedownPlan:
         """
         request = self._request
         is_origin = any(
-            derivative.entry.kind == "origin" and resolve(derivative.path) == resolve(root)
+            derivative.entry.traits.points_back and resolve(derivative.path) == resolve(root)
             for derivative in self._reach.derivatives
         )
         if not (is_origin and request.sources and request == Request(request.sources)):
@@ -484,7 +481,7 @@ class TakedownPlan:
         if run.problem or not self._samples_by_run[run].validates:
             return []
         return list_removed_sample_files(
-            run.path / "validation", self._load_record(run.origin), self._found_by_dataset[run.origin].rows
+            run.path / VALIDATION_FOLDER, self._load_record(run.origin), self._found_by_dataset[run.origin].rows
         )
 
     def _find_run_samples(self, run: LocatedDerivative) -> TrainingRunSamples:

@@ -1,10 +1,10 @@
 """Decide whether tracks in different datasets are the same, so that a takedown removes the right ones from each.
 
-The first track of a manifest entry has the entry's id. So in another cut, or after a file was overwritten, the same id
+The first track of a manifest entry has the entry's id. So in another build, or after a file was overwritten, the same id
 may mean somebody else. Such collisions are detected by comparing a few *traits* of the tracks.
 
-Conversely, one track may have different ids. The name of its face track is the same in every cut with the same census.
-For cuts with another census, see :mod:`faceloom.takedown.search.other_cuts`.
+Conversely, one track may have different ids. The name of its face track is the same in every build with the same census.
+For builds with another census, see :mod:`faceloom.takedown.search.other_builds`.
 
 The column ``lane_name`` holds that name, and ``lane_start`` the face track's number within the shot and its start time
 in whole seconds. Both are null if a row's face track is unknown.
@@ -74,7 +74,7 @@ def list_track_keys(ledger: pa.Table, rows: Flags) -> Iterator[str]:
 
 
 def find_taken_down(ledger: pa.Table, taken_down: TakedownKeys) -> Flags:
-    """Return a mask of the ledger rows that were taken down, perhaps from another cut of their footage.
+    """Return a mask of the ledger rows that were taken down, perhaps from another build of their footage.
 
     A row that merely shares its id with a removed track is not included.
     """
@@ -126,7 +126,7 @@ def _make_trait_keys(row: dict[str, str], trait: str) -> tuple[str, str]:
 
 
 def _make_face_track_file_names(rows: pa.Table) -> pa.ChunkedArray:
-    """Return a string for each row that identifies its face track across cuts, made of the face track's name and the
+    """Return a string for each row that identifies its face track across builds, made of the face track's name and the
     file's checksum.
     """
     return join_columns(rows, "lane_name", "file_checksum")

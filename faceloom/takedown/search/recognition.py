@@ -3,8 +3,8 @@
 ``people.parquet`` assigns each face track to a ``person``, and lists in ``may_be`` the other people whom it may show.
 
 A takedown deletes the person's face embeddings, so their face tracks are recognised again by the keys in its receipt.
-These are hashes of each face track's name, and *marks* of its time and position, which also work in cuts with another
-census (see :mod:`faceloom.takedown.search.other_cuts`).
+These are hashes of each face track's name, and *marks* of its time and position, which also work in builds with another
+census (see :mod:`faceloom.takedown.search.other_builds`).
 
 A key of the kind ``lane`` names a face track of the removed person, and one of the kind ``doubtful`` a face track that
 may show them. Against the marks, each face track gets a *grade*: 0 if it meets none, then partial, likely (it mostly
@@ -38,12 +38,12 @@ from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.whole_files import parquet_sources
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack, group_face_tracks_by_video
 from faceloom.takedown.rows import qualify_names
-from faceloom.takedown.search.other_cuts import (
+from faceloom.takedown.search.other_builds import (
     DOUBT_MARK,
     LIKELY_MATCH,
     PERSON_MARK,
     SURE_MATCH,
-    CrossCutMatcher,
+    CrossBuildMatcher,
     split_by_tables,
 )
 from faceloom.takedown.search.videos import VideoIdentities
@@ -90,7 +90,7 @@ def recognise_people(
     listed_tracks: pa.Array,
     earlier_keys: TakedownKeys,
     taken_down_tracks: Sequence[pa.Array],
-    matcher: CrossCutMatcher,
+    matcher: CrossBuildMatcher,
     videos: VideoIdentities,
 ) -> tuple[list[RecognisedFaceTracks], set[str]]:
     """Find the face tracks that show the requested people, or may show them, in each dataset.

@@ -11,14 +11,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.lineage.originals import list_state_ids
-from faceloom.lineage.uses import LINEAGE_FILE, SampleHashes, hash_samples, list_removed_hashes, read_uses
+from faceloom.lineage.uses import LINEAGE_FILE, SampleHashes, hash_samples, list_removed_hashes, read_uses_of_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reading.gaps import TakedownGaps
 from faceloom.shards.schema import CLIP_ID
 from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.shards.side_tables.receipts import Receipt
-from faceloom.storage.whole_files import file_names, files_below, is_temporary, resolve
+from faceloom.storage.whole_files import file_names, files_below, is_temporary
 
 
 @dataclass(frozen=True)
@@ -61,18 +60,9 @@ def find_run_samples(run: Path, root: Path, record: DatasetRecord) -> TrainingRu
     """Return the samples of the dataset ``root`` that the run in the folder ``run`` has used, or None if it has used
     none.
 
-    Errors from :func:`read_uses` are passed on if the run's records cannot be read.
+    Errors from :func:`read_uses_of_dataset` are passed on if the run's records cannot be read.
     """
-    state_ids = list_state_ids(record)
-    # A use is the run's training or validation data from one dataset. Its ``states`` are shortened checksums of that
-    # dataset and of those from which it was repacked, and its ``folders`` are the paths at which that dataset may be. A
-    # use concerns ``root`` if it has a state that ``root`` has had, or if its first folder is ``root``. A use whose
-    # samples are unknown counts too, because its dataset may be a repack of ``root``.
-    uses = [
-        use
-        for use in read_uses(run, [root])
-        if use.samples is None or state_ids.intersection(use.states) or resolve(root) in use.folders[:1]
-    ]
+    uses = read_uses_of_dataset(run, root, record)
     if not uses:
         return None
     known_samples = [use.samples for use in uses if use.samples is not None]

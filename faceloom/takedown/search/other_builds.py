@@ -1,6 +1,6 @@
-"""Find the face tracks of a takedown in other cuts of their videos, by their time and position in the frame.
+"""Find the face tracks of a takedown in other builds of their videos, by their time and position in the frame.
 
-If two cuts have a different census, the same face track has different names in them, and even the shots may differ.
+If two builds have a different census, the same face track has different names in them, and even the shots may differ.
 
 Each face track to remove therefore leaves a *mark*: a string with hashes that identify its video, and with its time
 span and face box. The face tracks of the other datasets are graded by how well they overlap the marks. The marks are
@@ -62,7 +62,7 @@ _MAX_BORDER_FRACTION = 0.25
 _Grades = npt.NDArray[np.int8]
 
 
-class CrossCutMatcher:
+class CrossBuildMatcher:
     """Collects the marks of one takedown, and matches them with the face tracks of each dataset that has not yet had them.
 
     Args:
