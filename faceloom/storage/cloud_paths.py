@@ -57,7 +57,7 @@ class AzurePath(_GuardedCloudPath, cloud.AzurePath):
 def _find_account(options: Mapping[str, Any]) -> str:
     """Return the Azure account of a path, or "" if there is none or the environment already provides it.
 
-    Omitting an account that the environment provides keeps paths in the short form that older datasets have stored.
+    Datasets store a path in its short form if the environment provides the account.
     """
     account = options.get("account_name", "")
     is_in_environment = (

@@ -1,7 +1,7 @@
 """Keep commands from overwriting files that Faceloom did not write.
 
 Files that Faceloom did write may be replaced. They are recognised by their content, with a function that is defined
-beside the code that writes them. A file's name proves nothing, and files from earlier versions carry no special mark.
+beside the code that writes them. A file's name proves nothing, and the files carry no special mark.
 """
 
 import os

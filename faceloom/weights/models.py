@@ -77,8 +77,8 @@ class ModelFile:
     tensors_sha256: str | None = None
     """The hash that the tensors of ``port`` must have for it to replace this file."""
     fingerprint_sha256: str | None = None
-    """The hash of another file with the same weights, which earlier versions of Faceloom used. :func:`sha256_of`
-    returns it instead of ``sha256``, so that the results which they stored stay valid.
+    """The hash by which fingerprints and stored keys know the model, if that is not ``sha256``. It belongs to a file
+    with the same weights in another format.
     """
 
 

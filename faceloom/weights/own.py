@@ -101,8 +101,8 @@ class WeightsConfig(Section):
     def hash_refits(self, *names: str) -> list[str]:
         """Return the SHA-256 of each of the named weights whose version is not 1, for a cache key of the stored analysis.
 
-        Callers add these hashes to the key, so that results are computed again with refitted weights. Version 1 adds
-        nothing, so that old keys stay valid.
+        Callers add these hashes to the key, so that results are computed again with refitted weights. A key without
+        such a hash stands for version 1.
         """
         return [file_sha256(self.locate(name)) for name in names if getattr(self, name) != 1]
 

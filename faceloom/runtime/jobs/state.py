@@ -2,7 +2,7 @@
 
 A command holds a lease on its *job file*, ``NAME.unfinished``. Unlike the files of other leases, this one stays behind
 unless the command finishes, or is refused before it has changed anything. An output without such a file counts as
-finished, which also covers the outputs of earlier releases.
+finished.
 
 The individual steps take their own leases in order to write.
 
