@@ -22,8 +22,9 @@ from faceloom.captions.samples import Sample
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
 from faceloom.errors import UserError
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
-from faceloom.exports.timeline import UnfitError, align_meta_times, match_curated_format, shown_frames, window_of
+from faceloom.exports.timeline import UnfitError, match_curated_format, shown_frames, window_of
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.video import decode_video
 from faceloom.video.errors import FetchError, VideoError

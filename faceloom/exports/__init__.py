@@ -4,7 +4,8 @@ Start with ``plan.py`` and ``runner.py``. The build's step is in ``faceloom/buil
 
 ``trainers/`` has a module for each trainer, and ``targets/`` has what they share. ``selection/`` chooses the samples,
 ``clips/`` cuts them, ``prompts/`` and ``references/`` add their texts and references, and ``tars/`` packs them.
-``updates/`` keeps an export in step with its dataset, and ``checks/`` implements ``--check``.
+``updates/`` keeps an export in step with its dataset, and ``checks/`` implements ``--check``. ``options.py``
+declares the options, and ``migrations/`` converts stored data to today's forms.
 
 What an export holds:
 
@@ -32,6 +33,4 @@ What can become of a clip (``states.py``):
 - A reviewer's *cut* sets a sample's time or crop by hand. It gives new ids to all samples of the same segment, and the
   dataset keeps the old ones as *replaced* samples.
 - A *takedown* removes footage from a dataset for good, and leaves a *receipt* there.
-
-*Released versions* are earlier releases of Faceloom, whose exports must still resume.
 """

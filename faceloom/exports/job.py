@@ -40,7 +40,7 @@ def find_export_jobs(out: Path) -> list[JobStatus] | None:
         return jobs
     if read_bytes_if_exists(out / EXPORT_RECORD_NAME) is None:
         return None
-    # There is no job file, but the export may be written by a build, a review or an earlier release. A sighting says
+    # There is no job file, but the export may be written by a build or a review. A sighting says
     # who holds the lease, and whether that process is still running (`at_work`).
     if (lease_sighting := observe_lease(lease_path(out))) is not None and lease_sighting.at_work:
         return [JobStatus.from_lease(EXPORT_JOB_NAME, lease_sighting)]

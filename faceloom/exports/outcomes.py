@@ -24,6 +24,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.exports import reference_origins as origins
+from faceloom.exports.migrations.fragments import keep_drivers_unknown, read_with_states
 from faceloom.exports.mirror import OUTCOMES, mirror_fragments
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, is_waiting
@@ -166,11 +167,8 @@ def write_fragment(
     # A takedown needs the driver of each clip. It is stored as metadata, so that the columns are the same in all
     # fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
-
-    # A fragment of a released version has no such metadata, so `drivers_of` returns None. It gets none now either,
-    # because the drivers of its earlier clips are unknown.
-    old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
-    store_fragment(out, block, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
+    table = with_drivers(table, drivers_of(old_fragment) | drivers)
+    store_fragment(out, block, keep_drivers_unknown(old_fragment, table))
 
 
 def store_fragment(out: Path, block: int, fragment: pa.Table) -> None:
@@ -198,12 +196,9 @@ def with_drivers(fragment: pa.Table, drivers: Mapping[str, str]) -> pa.Table:
     return fragment.replace_schema_metadata({"drivers": json.dumps(fragment_drivers)})
 
 
-def drivers_of(fragment: pa.Table) -> dict[str, str] | None:
-    """Return the driver paths by clip id that :func:`with_drivers` has stored, or None for a fragment of a released
-    version.
-    """
-    drivers_json = (fragment.schema.metadata or {}).get(b"drivers")
-    return None if drivers_json is None else dict(json.loads(drivers_json))
+def drivers_of(fragment: pa.Table) -> dict[str, str]:
+    """Return the driver paths by clip id that :func:`with_drivers` has stored."""
+    return dict(json.loads((fragment.schema.metadata or {}).get(b"drivers", "{}")))
 
 
 def read_outcomes(out: AnyPath, num_blocks: int) -> Iterator[pa.Table]:
@@ -284,8 +279,8 @@ def parse_fragment(out: Path, block: int, source: Path | BinaryIO | None, column
     """
     try:
         with pq.ParquetFile(source or parquet_source(fragment_path(out, block)), pre_buffer=False) as file:
-            return file.read(columns, use_threads=False)
-    except (pa.ArrowException, OSError) as error:
+            return read_with_states(file, columns)
+    except (pa.ArrowException, OSError, KeyError) as error:
         path = fragment_path(out, block)
         reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None

@@ -63,12 +63,9 @@ class ExportRecord(ExportOrigin):
     control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
     """The kinds of control video that were passed to ``--control``."""
     line_thickness: int = Field(0, exclude_if=lambda thickness: not thickness)
-    """The OpenCV line thickness of all control drawings. In exports of released versions it is 0, which means that it
-    depends on each clip's height.
-    """
+    """The OpenCV line thickness of all control drawings. With 0, it depends on each clip's height."""
     licences: bool = Field(False, exclude_if=lambda licences: not licences)
-    """Whether samples in tar shards include their licence, and omit the path of their source. False in released versions.
-    """
+    """Whether samples in tar shards include their licence, and omit the path of their source."""
     revision: int = Field(1, exclude_if=lambda revision: revision == 1)
     """The revision of the export rules that the whole export is known to follow. Below :data:`EXPORT_REVISION`, a
     reference may have another licence than its clip, and the trainer configurations may be outdated. The next update

@@ -5,26 +5,22 @@ written, and includes the script ``relocate.py``, which corrects them on any mac
 below former places to the folder's present path, and its ``apply`` rewrites a file accordingly.
 """
 
-import re
 from contextlib import suppress
 from importlib import resources
 from pathlib import Path
 
+from faceloom.exports.migrations.configurations import infer_places
 from faceloom.exports.relocate_script import (
     PLACES,
     SCRIPT,
     Move,
     encode_places,
     find_configurations,
-    find_data_paths,
     read_places,
 )
 from faceloom.exports.storage import get_trainer_path, write_unless_edited
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import write_atomic
-
-_EXPORT_DATA_PATH_PATTERN = re.compile(r"(.+)/(?:videos|musubi_\w+\.jsonl|dataset\.toml|\.precomputed)", re.DOTALL)
-"""Matches a data path that Faceloom writes into a configuration. The first group is the export's folder."""
 
 
 def write_relocate_script(out: Path) -> None:
@@ -52,10 +48,7 @@ def find_move(folder: Path) -> Move:
 
     If the folder is not an export, the move changes no path.
     """
-    places = read_places(folder)
-    if not places and (folder / "export.json").is_file():  # Released versions did not record the place.
-        paths = (path for file in find_configurations(folder) for path in find_data_paths(file))
-        places = [match[1] for match in map(_EXPORT_DATA_PATH_PATTERN.fullmatch, paths) if match][:1]
+    places = read_places(folder) or infer_places(folder)
     return Move(folder.absolute(), [place for place in places if not _is_same_folder(place, folder)])
 
 

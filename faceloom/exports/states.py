@@ -11,7 +11,6 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from faceloom.curation.blame import is_defect
-from faceloom.shards.decisions.left_out import DROPPED_REASON, LEFT_OUT_REASONS, REPLACED_REASON
 from faceloom.video.errors import SourceChangedError
 
 LOST = "has lost its reference image or voice, until the export is run again"
@@ -71,22 +70,8 @@ class ExportExclusionReason(NamedTuple):
 
 
 def read_state(row: Mapping[str, object]) -> ClipExportState:
-    """Return the state of a row of ``outcomes/``.
-
-    Released versions stored most states only in the message, so it is inferred from there if the row has no ``stage``.
-    """
-    if row["outcome"] != "left out":
-        return ClipExportState(str(row["outcome"]))
-    if row.get("stage") is not None:
-        return ClipExportState(str(row["stage"]))
-
-    # `LEFT_OUT_REASONS` begin the messages of samples that the dataset itself leaves out. The end is tested too,
-    # because a worse copy of a dropped sample has a message such as "is a copy of ..., which was dropped ...".
-    if (message := str(row["message"])).startswith(LEFT_OUT_REASONS):
-        return (
-            ClipExportState.DROPPED if message.endswith((DROPPED_REASON, REPLACED_REASON)) else ClipExportState.UNWANTED
-        )
-    return ClipExportState.WAITING if message == LOST else ClipExportState.UNFIT
+    """Return the state of a row of ``outcomes/``."""
+    return ClipExportState(str(row["stage" if row["outcome"] == "left out" else "outcome"]))
 
 
 def is_waiting(row: Mapping[str, object]) -> bool:

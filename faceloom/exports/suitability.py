@@ -88,7 +88,7 @@ def explain_unsuitable_dataset(
         )
 
     # Clips that are too short to give the model its context frames are accepted if the dataset was built for fixed
-    # lengths that suit this trainer, or by a release that did not record its lengths. Otherwise such a build could not
+    # lengths that suit this trainer, or does not record its lengths. Otherwise such a build could not
     # be finished.
     has_own_length = has_former_window_lengths(config) or (
         export.frames

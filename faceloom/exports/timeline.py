@@ -22,16 +22,15 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
+from faceloom.exports.migrations.samples import is_distorted
 from faceloom.shards.schema import WIDTH
-from faceloom.video.containers import Clock, find_video_stream, open_footage, packets_of
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.exact_rgb import ExactRgbReader
-from faceloom.video.files.sizes import has_same_aspect
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.interpolation import interpolated
-from faceloom.video.probe import Probe, find_size_span
+from faceloom.video.probe import Probe
 
 _TIME_TOLERANCE_S = 0.001
 """Two frame times that differ by no more than this count as the same."""
@@ -60,29 +59,6 @@ def attach_curated_audio(sources: LastSourceCache, clip: Clip, probed: Probe, si
     return probed
 
 
-def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
-    """Return a sample's metadata with the times that its frames have in the probe.
-
-    They differ only for a file that consists of several joined recordings, whose times earlier versions counted
-    differently.
-    """
-    if not probed.joined or meta.get("source_joined"):
-        return meta
-
-    def read_packet_times_s(clock: Clock | None) -> NDArray[np.float64]:
-        with open_footage(probed.path) as container:
-            stream = find_video_stream(container)
-            assert stream is not None
-            ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
-            return np.asarray(np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0))
-
-    # Earlier versions shifted each stream with a `Clock` of its own, and did not write `source_joined`. Read the times
-    # both ways, and move each of the sample's times by the difference at the nearest packet.
-    legacy_times_s = read_packet_times_s(Clock())
-    shifts_s = read_packet_times_s(None) - legacy_times_s
-    return {**meta, "pts_s": [time + shifts_s[np.abs(legacy_times_s - time).argmin()] for time in meta["pts_s"]]}
-
-
 def _list_frame_sizes(probed: Probe) -> set[tuple[int, int]]:
     """Return every width and height that the source's frames have."""
     return {(span.width, span.height) for span in probed.parts} | {(probed.width, probed.height)}
@@ -92,7 +68,7 @@ def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     """Return the probe with the sample's deinterlacing plan, and with the sample's frame size if the file has several.
 
     Raises:
-        UnfitError: If an earlier version stretched the sample's frames from another aspect ratio to that size.
+        UnfitError: If the sample's frames were stretched from another aspect ratio to that size.
     """
     if (decomb_plan := DecombPlan.from_meta(meta, probed.pts_s)) != probed.combing:
         probed = replace(probed, combing=decomb_plan)
@@ -100,9 +76,7 @@ def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     width, height = meta["source_wh"]
     if len(probed.parts) < 2 or (width, height) not in _list_frame_sizes(probed):
         return probed
-    first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _TIME_TOLERANCE_S)
-    spans = {find_size_span(probed, index) for index in range(first, last + 1)}
-    if not all(has_same_aspect((span.width, span.height), (width, height)) for span in spans):
+    if is_distorted(probed, meta, _TIME_TOLERANCE_S):
         raise UnfitError("was distorted where its source changes shape; curate it again")
     return replace(probed, width=width, height=height)
 

@@ -1,7 +1,5 @@
 """Clips that the face worker cuts have the bytes that the export would give them, and need no source."""
 
-import hashlib
-import json
 import shutil
 from dataclasses import replace
 from types import SimpleNamespace
@@ -17,7 +15,7 @@ from faceloom.exports import runner as runner_module
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
+from faceloom.exports.clips.precuts import remove_leftover_precuts
 from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
@@ -121,17 +119,6 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
     assert not files_below(tmp_path / "dataset" / WAITING)
 
 
-@pytest.mark.parametrize("remote", [False, True])
-def test_the_single_files_of_a_released_version_are_discarded(make, from_source, tmp_path, s3, remote):
-    for precut in map(StoredPrecut.find, list_waiting(root := make(tmp_path, s3=remote and s3))):
-        rest = json.dumps([precut.key, precut.frames]).encode() + b"\n" + read_bytes(precut.path)
-        write_atomic(root / WAITING / precut.path.stem, hashlib.sha256(rest).hexdigest().encode() + b"\n" + rest)
-        remove_precuts([precut.path])
-    assert export(root) == (2, from_source)
-    remove_leftover_precuts(root)
-    assert not files_below(root / WAITING)
-
-
 @pytest.mark.parametrize("options", [{"lengths": (41,)}, {"target": SILENT}], ids=["length", "audio"])
 def test_other_options_need_the_source(make, from_source, tmp_path, options):
     root = make(tmp_path, **options)
@@ -179,7 +166,7 @@ def test_s3_copies_the_videos_itself_if_it_can(make, from_source, tmp_path, s3, 
 
 def test_leftovers_go_in_bulk(make, tmp_path, s3):
     root = make(tmp_path, s3=s3)
-    write_atomic(root / WAITING / ("0" * 32), b"of a released version")
+    assert files_below(root / WAITING)
     s3.lines.clear()
     remove_leftover_precuts(root)
     assert (files_below(root / WAITING), s3.count("DELETE")) == ([], 0)

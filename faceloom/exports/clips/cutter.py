@@ -33,17 +33,17 @@ from faceloom.exports.clips.drivers import same_moments, window_around
 from faceloom.exports.clips.file_reuse import ClipFileChecksums
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED
 from faceloom.exports.clips.lip_sync import find_audio_delay_ms
+from faceloom.exports.clips.migrations import lacks_skeleton, track_skeleton
 from faceloom.exports.clips.poses import POSE_MODELS
 from faceloom.exports.clips.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
 from faceloom.exports.clips.recovery import (
     extract_own_reference_frame,
-    lacks_skeleton,
     read_set_aside_files,
-    track_skeleton,
 )
 from faceloom.exports.clips.reference_images import ReferenceImageWriter, write_image
 from faceloom.exports.clips.takes import ClipCutSpec, Cut, KeptSample
 from faceloom.exports.clips.videos import ClipVideoWriter
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_origins
 from faceloom.exports.references.extractor import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
@@ -52,7 +52,6 @@ from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.targets.target import ClipPart, Target, count_extra_frames, has_skeleton
 from faceloom.exports.timeline import (
     UnfitError,
-    align_meta_times,
     attach_curated_audio,
     match_curated_format,
     shown_frames,

@@ -187,15 +187,12 @@ def remove_leftover_precuts(root: Path) -> None:
 
 
 def _remove_entries(folder: Path, names: Sequence[str]) -> None:
-    """Delete these entries of the precut folder, with everything in them."""
-    if not is_remote(folder):
-        for name in names:
-            remove_folder(folder / name)
-        return
-    # Earlier releases used no subfolders.
-    remove_many([folder / name for name in names if len(name) != _SUBFOLDER_DIGITS])
+    """Delete these subfolders of the precut folder, with everything in them."""
     for name in names:
-        remove_many(files_below(folder / name) if len(name) == _SUBFOLDER_DIGITS else [])
+        if is_remote(folder):
+            remove_many(files_below(folder / name))
+        else:
+            remove_folder(folder / name)
 
 
 def _read_sealed(path: Path) -> bytes | None:

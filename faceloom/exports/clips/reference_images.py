@@ -10,10 +10,10 @@ from numpy.typing import NDArray
 
 from faceloom.curation.crop.window import render_window
 from faceloom.exports.clips.takes import REFERENCE_META, ClipCutSpec, KeptSample
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.references.extractor import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
-from faceloom.exports.timeline import align_meta_times
 from faceloom.landmarks.eyes import measure_eye_opening
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import EYES_OPEN_KEY, decode_field

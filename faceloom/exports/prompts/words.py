@@ -49,10 +49,6 @@ _SILENCE_SENTENCES = {
 }
 _SPEECH_MARKER = re.compile("|".join(['The person says[^:]*: "', "<d>", *map(re.escape, _SILENCE_SENTENCES.values())]))
 """Matches the start of quoted speech in either convention, or a sentence that says that the person is silent."""
-_ADDED_SPEECH_SENTENCE = re.compile(
-    r'(?:The person says[^:]*: "[^"]*"|No one speaks\.)$|(?:The person|<Subject 1>) \(S1\) says: <d>.*?</d>'
-)
-"""Matches the whole sentence about speech that :func:`build_prompt` adds."""
 _H3_SOUND_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
 """Matches the name of either field for sound, which follow the description."""
 _H3_FIELD = re.compile(r" ?\b((?:integrated_multimodal_description|overall_soundscape|non_diegetic_music):)")
@@ -257,20 +253,6 @@ def _add_to_description(caption: str, sentence: str) -> str:
 def has_speech_sentence(text: str) -> bool:
     """Return whether a prompt quotes speech, or says that the person does not speak."""
     return _SPEECH_MARKER.search(text) is not None
-
-
-def is_same_except_speech(text: str, speechless_prompt: str) -> bool:
-    """Return whether ``text`` equals the other prompt, apart from whitespace and from a sentence about speech that
-    ``text`` may have.
-    """
-    variants = [text]
-    if match := _ADDED_SPEECH_SENTENCE.search(text):
-        prefix = text[: match.start()].rstrip()
-        suffix = text[match.end() :]
-
-        # Adding the sentence may also have added a full stop before it.
-        variants += [prefix + suffix, prefix.removesuffix(".") + suffix]
-    return any(variant.split() == speechless_prompt.split() for variant in variants)
 
 
 def quotes_chinese(text: str) -> bool:

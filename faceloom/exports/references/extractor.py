@@ -4,8 +4,8 @@ The reference is read from the candidate's source video.
 
 In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
 padding, and ``found`` marks the frames with a measured face. ``longer`` is a longer span of the shot around the sample,
-and ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. Samples of earlier releases may lack
-the entry on open eyes.
+and ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. The entry on open eyes may be
+absent.
 """
 
 import errno
@@ -25,6 +25,7 @@ from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.curated_source import SourceOpener
 from faceloom.curation.pipeline.fetch import LastSourceCache
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reference_origins import (
     ClipReferenceCandidates,
     ReferenceCandidate,
@@ -34,7 +35,6 @@ from faceloom.exports.reference_origins import (
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.timeline import (
     UnfitError,
-    align_meta_times,
     attach_curated_audio,
     match_curated_format,
     shown_frames,

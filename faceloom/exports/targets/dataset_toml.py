@@ -4,9 +4,9 @@ The file must be kept in step with the clips, but users also edit it. To detect 
 the text that was last generated.
 """
 
-import re
 from pathlib import Path
 
+from faceloom.exports.migrations.configurations import infer_generated_text
 from faceloom.exports.relocate_script import quote
 from faceloom.exports.storage import back_up_edited_file, get_trainer_path, read_bytes_if_exists
 from faceloom.exports.targets.contents import DATASET_TOML
@@ -18,11 +18,8 @@ _ROOT_PLACEHOLDER = b"$EXPORT"
 """Replaces the export's path in that hidden copy, so that the copy stays valid when the export is moved."""
 
 
-def is_legacy_dataset_toml(out: Path) -> bool:
-    """Return whether the export has a ``dataset.toml`` but no hidden copy against which edits could be detected.
-
-    Earlier releases wrote no such copy.
-    """
+def lacks_generated_copy(out: Path) -> bool:
+    """Return whether the export has a ``dataset.toml`` but no hidden copy against which edits could be detected."""
     return read_bytes_if_exists(out / _GENERATED_COPY) is None and read_bytes_if_exists(out / DATASET_TOML) is not None
 
 
@@ -34,8 +31,8 @@ def write_dataset_toml(out: Path, text: str, clips_unchanged: bool) -> list[Path
     Args:
         out: The export's folder.
         text: The newly generated content.
-        clips_unchanged: Whether the clips are the same as when the file was last written. If so, the new text is taken
-            to be what was generated then.
+        clips_unchanged: Whether the clips are the same as when the file was last written. This matters only if the
+            hidden copy is missing.
 
     Returns:
         The path of the backup if one was made, as a list with at most one entry.
@@ -46,23 +43,15 @@ def write_dataset_toml(out: Path, text: str, clips_unchanged: bool) -> list[Path
     stored_template = read_bytes_if_exists(out / _GENERATED_COPY)
     new_template = text.encode().replace(root, _ROOT_PLACEHOLDER)
     backups = []
-    previous_template = new_template if clips_unchanged else stored_template
-    # Earlier releases did not record the export's path, so any path in their file counts as unedited.
-    root_pattern = re.escape(root) if stored_template else b".*"
-    patterns = (
-        root_pattern.join(map(re.escape, template.split(_ROOT_PLACEHOLDER)))
-        for template in (new_template, previous_template)
-        if template
+    previous_text = (
+        stored_template.replace(_ROOT_PLACEHOLDER, root)
+        if stored_template
+        else infer_generated_text(file_content or b"", text.encode(), root, clips_unchanged=clips_unchanged)
     )
 
-    # The file is unedited if it matches the new template or the previous one, with the export's path filled in.
-    is_edited = file_content is not None and not any(re.fullmatch(pattern, file_content) for pattern in patterns)
-
-    # An edited file stays if there is nothing new to write. Without a hidden copy, it must also name the export's
-    # current path, because it may date from before a move. In all other cases, the file is replaced.
-    if not (
-        file_content and is_edited and previous_template == new_template and (stored_template or root in file_content)
-    ):
+    # An edited file stays if there is nothing new to write. In all other cases, the file is replaced.
+    is_edited = file_content not in (None, text.encode(), previous_text)
+    if not (file_content and is_edited and previous_text == text.encode()):
         backups = [back_up_edited_file(out, out / DATASET_TOML)] if is_edited else []
         write_atomic(out / DATASET_TOML, text.encode())
     if stored_template != new_template:

@@ -52,12 +52,6 @@ def find_lists(out: Path, target: Target) -> list[Path]:
     return [out / target.listing, *validation_lists] if target.loader.lists else []
 
 
-def lacks_added_configuration(out: Path, target: Target) -> bool:
-    """Return whether the export lacks a configuration file that was introduced after the export was written."""
-    name = target.trainer.added_configuration
-    return name is not None and not find_files(out, name)
-
-
 def write_all_lists(
     out: Path,
     target: Target,

@@ -146,7 +146,7 @@ class Target:
     speech: str | None = None
     """The name of the style in which the model's prompts quote speech, or None if they do not quote it."""
     missing_parts: frozenset[ClipPart] = frozenset()
-    """The :data:`SKELETON_PARTS` that stored clips may lack, because the export was begun before they existed."""
+    """The :data:`SKELETON_PARTS` that stored clips may lack, because the record does not have ``skeleton``."""
     multiple: int = 16
     """The number of pixels of which the width and height must be multiples."""
     step: int = 4

@@ -56,9 +56,7 @@ class TrainerAdapter:
     configuration: ClassVar[str] = DATASET_TOML
     """The name of the file in an export that :meth:`read_configuration` reads."""
     added_configuration: ClassVar[str | None] = None
-    """The name of a configuration file that earlier releases did not write. An export without it gets it at its next
-    update, even if nothing else has changed.
-    """
+    """The name of a configuration file that an export without it gets at its next update, even if nothing has changed."""
     bucket_lists: ClassVar[BucketLists | None] = None
     """Describes the trainer's per-bucket lists, if it uses such lists."""
     text_list: ClassVar[TextList | None] = None

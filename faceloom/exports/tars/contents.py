@@ -56,8 +56,8 @@ class ShardSlot:
     dataset: str = ""
     licence: str = ""
     address: str = ""
-    """The address from which the source was downloaded. Like ``dataset`` and ``licence``, it is empty if an earlier
-    release began the export.
+    """The address from which the source was downloaded. Like ``dataset`` and ``licence``, it is empty unless the
+    export's record has ``licences``.
     """
     settled: bool = False
     """Whether the tar is known to agree with this slot, and the clip's loose files have been deleted."""

@@ -56,8 +56,7 @@ class ClipShardPacker:
 
     Args:
         out: The export's folder.
-        record: The export's options. Its ``licences`` says whether samples carry their licence, which those of exports
-            that an earlier release began do not.
+        record: The export's options. Its ``licences`` says whether samples carry their licence.
         num_blocks: The number of blocks in the dataset.
         admit: Whether clips that never had a shard get one. Pass True only when all clips have been cut, so that an
             interruption cannot change how they are packed. A run without it is still needed before cutting, because a

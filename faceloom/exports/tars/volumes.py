@@ -196,7 +196,6 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
                     person_name=sample_labels.get("person_name") or "",
                 )
 
-                # This is False for an export that an earlier release began.
                 if record.licences:
                     licence = sample_labels.get("licence") or "unknown"
                     address = find_address(sample_labels.get("labels"))

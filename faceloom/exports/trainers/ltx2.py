@@ -3,7 +3,7 @@
 The trainer first caches the latents of the clips in a list, and then trains on that cache. This module generates the
 arguments, the configurations and the README's instructions for an export.
 
-Version 1.6 reads the list and the buckets from the training configuration, in ``preprocess.py``. Earlier versions take
+Version 1.6 reads the list and the buckets from the training configuration, in ``preprocess.py``. Versions before it take
 them as arguments of ``process_dataset.py``, and reject those keys in a configuration. An export therefore has each
 configuration twice, such as ``train_1.6.yaml`` and ``train.yaml``.
 
@@ -140,7 +140,7 @@ class _Ltx2Adapter(TrainerAdapter):
         if sizes and stills:
             yield _STILLS_NOTE
 
-            # Earlier releases gave both configurations one cache, and an edited file is never written again.
+            # An edited file is never written again, so it may name the cache of the other.
             clips_cache, stills_cache = (
                 _read_data_settings(out / name).get("preprocessed_data_root")
                 for name in (_TRAIN_YAML_1_6, _STILLS_YAML_1_6)
@@ -298,7 +298,7 @@ def _render_config_1_6(export: ExportContents, strategy: str, output_name: str, 
     Args:
         strategy: Lines of YAML that continue the section ``training_strategy.video``.
         output_name: The start of the name of the run's folder in ``outputs/``. The version is appended, because 1.6
-            refuses to resume from a folder that holds checkpoints of an earlier version.
+            refuses to resume from a folder that holds checkpoints of LTX-2 before 1.6.
         cache_folder: The folder of the export in which the trainer caches the latents for this configuration.
     """
     schedule, samples = _render_validation(export)

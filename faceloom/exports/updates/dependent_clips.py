@@ -8,13 +8,15 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.exports.clip_ids import ClipIds
+from faceloom.exports.migrations.fragments import list_clips_with_unknown_drivers
 from faceloom.exports.outcomes import drivers_of
-from faceloom.exports.record import EXPORT_REVISION, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
 from faceloom.exports.references.samples import group_by_licence
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import UNCHOSEN_MESSAGE, ClipExportState, ExportExclusionReason, read_state
 from faceloom.exports.updates.actions import Scope
+from faceloom.exports.updates.migrations import may_mix_licences
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
@@ -70,12 +72,12 @@ class ReferenceChecker:
             erased_sources = {row["source_key"] for row in rows if row["clip_id"] in erased_ids}
             yield from (row["clip_id"] for row in rows if row["source_key"] in erased_sources)
 
-        # Fragments of released versions do not record the paired videos, so all of their clips are in doubt.
         if self._target.paired and self._scope == "takedowns":
-            if (drivers := drivers_of(fragment)) is None:
-                yield from fragment["clip_id"].to_pylist()
+            yield from list_clips_with_unknown_drivers(fragment)
             corpora = stored_samples["dataset"].unique().to_pylist()
-            yield from (clip_id for clip_id, path in (drivers or {}).items() if self.taken_down.has_file(path, corpora))
+            yield from (
+                clip_id for clip_id, path in drivers_of(fragment).items() if self.taken_down.has_file(path, corpora)
+            )
 
     def find_borrowers(
         self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason], get_hidden_ids: Callable[[], set[str]]
@@ -134,10 +136,8 @@ class ReferenceChecker:
         It is filled only if a reference may have another licence than its clip, as after a correction of the input
         list. Otherwise it is empty.
         """
-        # A reference can have another licence than its clip in two cases. The dataset may have changed since it was
-        # first complete, which its `history` records. Or the export has an earlier revision, which chose references
-        # regardless of licences.
-        may_differ = self._base.history or self._record.revision < EXPORT_REVISION
+        # The dataset's `history` records any change since it was first complete, which may have been one of licences.
+        may_differ = self._base.history or may_mix_licences(self._record)
         must_check = may_differ and self._scope in ("all", "run")
         return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}
 

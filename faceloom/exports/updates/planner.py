@@ -26,6 +26,7 @@ from faceloom.exports.states import (
 from faceloom.exports.targets.target import ASIDE, ClipPart
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan, Scope
 from faceloom.exports.updates.dependent_clips import REFERENCE_COLUMNS, ReferenceChecker
+from faceloom.exports.updates.migrations import find_clips_without_skeleton
 from faceloom.exports.updates.prompts import find_outdated_prompts
 from faceloom.exports.updates.wanted_clips import WantedClips
 from faceloom.record_types import RowDict
@@ -127,32 +128,11 @@ class _UpdatePlanner:
             for block, block_actions in changes.actions.items()
             if ClipUpdateAction.RESTORE in block_actions.values()
         )
-        self._plan_skeletons(changes, has_clips)
+        for block, row in find_clips_without_skeleton(
+            self._record, changes, self._read_fragment, lambda: self._exported_files
+        ):
+            _record_action(changes, block, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
         return changes
-
-    def _plan_skeletons(self, changes: ExportUpdatePlan, has_clips: Callable[[], bool]) -> None:
-        """Mend the exported clips that lack their skeleton, because the export was begun before there were any.
-
-        After an update with the scope ``takedowns`` or ``review``, there may be no run that mends the clips. So such an
-        update marks them only if the model reads pose videos and the trainer's lists are rewritten, which would
-        otherwise name missing files. Nothing is done for tar shards.
-        """
-        missing_parts = self._target.missing_parts
-        writes_lists = (
-            changes.actions or changes.recaptioned_blocks or changes.stale_blocks or not self._record.complete
-        )
-        if self._target.packed or not missing_parts:
-            return
-        if self._scope in ("takedowns", "review") and not (writes_lists and "pose" in missing_parts):
-            return
-        for block in self._blocks:
-            for row in self._read_fragment(block).to_pylist():
-                clip_id = row["clip_id"]
-                is_staying = row["outcome"] == "exported" and clip_id not in changes.actions.get(block, ())
-                if is_staying and any(
-                    self._target.file(kind, clip_id) not in self._exported_files for kind in missing_parts
-                ):
-                    _record_action(changes, block, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
 
     def _plan_block(
         self,

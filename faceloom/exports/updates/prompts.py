@@ -28,13 +28,12 @@ from faceloom.curation.audio.stored_music import find_music
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.exports.clips.speech import read_clip_speech
 from faceloom.exports.mirror import OUTCOMES
-from faceloom.exports.outcomes import SPOKEN, find_fragment, open_fragments, read_fragment, store_fragment
+from faceloom.exports.outcomes import find_fragment, open_fragments, read_fragment, store_fragment
 from faceloom.exports.prompts.given_caption import choose_caption
 from faceloom.exports.prompts.words import (
     add_silence_sentence,
     build_prompt,
     format_reference_prompt,
-    is_same_except_speech,
 )
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.storage import find_files, read_bytes_if_exists
@@ -42,6 +41,7 @@ from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.lists import find_lists
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import is_edited, read_prompt_file
+from faceloom.exports.updates.migrations import add_spoken_columns, is_same_except_speech
 from faceloom.record_types import RowDict
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.table import SampleTable
@@ -81,7 +81,6 @@ def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
         return bool(row["caption"] == _build_row_prompt(target, row, caption, None))
     if row.get("description") is not None:
         return bool(row["description"] == caption)
-    # Released versions stored only the whole prompt.
     return is_same_except_speech(row["caption"], _build_row_prompt(target, row, caption, None))
 
 
@@ -214,10 +213,7 @@ def _rewrite_block_prompts(
         write_atomic(journal, json.dumps({"part": block, "hashes": hashes}).encode())
         for_each_file(lambda clip_id: _write_prompt_file(caption_files[clip_id], changed_prompts[clip_id]))
 
-        # A fragment of a released version lacks the columns `description` and `words`, so add them.
-        schema = fragment.schema
-        for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
-            schema = schema.append(column)
+        schema = add_spoken_columns(fragment.schema, target)
         store_fragment(out, block, pa.Table.from_pylist([*(rows | new_rows).values()], schema))
         remove_files([journal])
     return len(changed_prompts), [target.file("caption", clip_id) for clip_id in edited_ids]

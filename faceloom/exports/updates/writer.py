@@ -18,6 +18,7 @@ import pyarrow as pa
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.exports.clip_files import mark_files_dirty, recover_dirty_files, remove_files, sync_files_with_rows
+from faceloom.exports.migrations.fragments import keep_drivers_unknown
 from faceloom.exports.mirror import OUTCOMES, update_catalogue
 from faceloom.exports.outcomes import (
     SIDE_COLUMN,
@@ -42,11 +43,12 @@ from faceloom.exports.states import (
     ExportSide,
     read_state,
 )
-from faceloom.exports.targets.dataset_toml import is_legacy_dataset_toml
-from faceloom.exports.targets.lists import lacks_added_configuration, write_all_lists
+from faceloom.exports.targets.dataset_toml import lacks_generated_copy
+from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan
 from faceloom.exports.updates.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
+from faceloom.exports.updates.migrations import has_outdated_configurations
 from faceloom.exports.updates.prompts import roll_back_interrupted_prompts, sync_prompts
 from faceloom.exports.updates.recut import back_up_recut_texts
 from faceloom.exports.updates.report import ExportChanges
@@ -182,9 +184,7 @@ class _UpdateWriter:
                 self._pack_shards()
             elif self._has_changed:
                 self._write_lists()
-            elif self._record.complete and (
-                self._before.revision < self._record.revision or lacks_added_configuration(out, target)
-            ):
+            elif self._record.complete and has_outdated_configurations(out, self._before, self._record):
                 self._update_configurations()
             update_catalogue(out)
         self._store(self._record)
@@ -197,7 +197,7 @@ class _UpdateWriter:
 
     def _update_configurations(self) -> None:
         """Write the unedited configurations of a complete export again, although its clips have not changed."""
-        self._write_lists(unchanged=is_legacy_dataset_toml(self._out), keep_listing=True)
+        self._write_lists(unchanged=lacks_generated_copy(self._out), keep_listing=True)
 
     def _pack_shards(self) -> None:
         """Update the tar shards to match the rows, and leave the record incomplete if clips turn out to be lost.
@@ -235,9 +235,9 @@ class _UpdateWriter:
         if self._before.dataset != base.checksum or len(blocks) == base.manifest.blocks:
             self._applied_changes.copies += back_up_edited_lists(self._out, self._target, blocks)
 
-            # Earlier releases kept no hidden copy of `dataset.toml` by which to detect edits. Write it now, while the
-            # clips are still those for which it was made.
-            if is_legacy_dataset_toml(self._out):
+            # The hidden copy of `dataset.toml`, by which edits are detected, can be made again only while the clips are
+            # still those for which the file was written.
+            if lacks_generated_copy(self._out):
                 self._write_lists(unchanged=True)
         self._store(self._stored_record.model_copy(update={"complete": False}))
 
@@ -384,15 +384,12 @@ class _UpdateWriter:
         if self._changes.split is not None:
             new_fragment = self._set_sides(new_fragment, self._changes.split.get_block_sides(block))
 
-        # The drivers are the paired videos by clip id. They are None for a fragment of a released version, which did
-        # not record them.
-        drivers = drivers_of(fragment)
-        if drivers is None and self._changes.scope != "takedowns":
-            return new_fragment
         bereft_ids = self._changes.lost_reference_ids
-        return with_drivers(
-            new_fragment, {clip_id: path for clip_id, path in (drivers or {}).items() if clip_id not in bereft_ids}
-        )
+        drivers = {clip_id: path for clip_id, path in drivers_of(fragment).items() if clip_id not in bereft_ids}
+        new_fragment = with_drivers(new_fragment, drivers)
+
+        # A takedown has left no clip with an unknown driver.
+        return new_fragment if self._changes.scope == "takedowns" else keep_drivers_unknown(fragment, new_fragment)
 
     def _set_sides(self, fragment: pa.Table, sides: Mapping[str, ExportSide]) -> pa.Table:
         """Return a fragment with these sides of its clips, and count the exported clips that change sides.

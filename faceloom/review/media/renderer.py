@@ -15,9 +15,9 @@ import numpy as np
 from faceloom.audit.page.stills import encode_square, encode_thumbnail
 from faceloom.audit.sources import format_error_note
 from faceloom.errors import UserError
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.shapes import long_enough
-from faceloom.exports.timeline import align_meta_times
 from faceloom.review.media import sound as media_sound
 from faceloom.review.media.jobs import MAX_STRETCH_VIDEO_S, MediaFile, MediaRequest, OverlaySignal
 from faceloom.review.media.lookup import SAMPLE_FILE, MediaLookup

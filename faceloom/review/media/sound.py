@@ -19,9 +19,10 @@ import numpy as np
 from faceloom.curation.audio.voice_search import VOICE_KEY, find_voice, load_speech_finder
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.shapes import long_enough
-from faceloom.exports.timeline import UnfitError, align_meta_times, shown_frames
+from faceloom.exports.timeline import UnfitError, shown_frames
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
