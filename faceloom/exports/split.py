@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import SIDE_COLUMN, committed_blocks, read_outcome_fragments
-from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.references.samples import ChosenClipsByBlock, is_among, is_chosen
 from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
@@ -88,7 +88,7 @@ class ExportSplit:
             else f"people keep their sides from an earlier split of {dataset} with this fraction, which leaves no "
             f"sample for {side}; pass another fraction to make a new split"
         )
-        raise UserError(f"{HOLD_OUT_OPTION}: {cause}")
+        raise UserError(f"--hold-out-people: {cause}")
 
     def store(self, dataset: Path) -> list[str]:
         """Save the sides in the dataset, and return the notes on the split for the user."""
@@ -98,7 +98,7 @@ class ExportSplit:
         if side := self._find_empty_side():
             notes.append(
                 f"note: no sample is left for {side}, because people keep their sides; add footage of other people, or "
-                f"make a new export with another {HOLD_OUT_OPTION} fraction"
+                f"make a new export with another --hold-out-people fraction"
             )
         return notes
 
@@ -122,17 +122,17 @@ def resolve_held_out_fraction(fraction: float | None, trainer: str, target: Targ
     if fraction is None or fraction == 0:
         return None
     if not isinstance(fraction, int | float) or not 0 < fraction <= MAX_HELD_OUT_FRACTION:
-        raise UserError(f"{HOLD_OUT_OPTION} {fraction}: pass a fraction from 0 to {MAX_HELD_OUT_FRACTION}, such as 0.1")
+        raise UserError(f"--hold-out-people {fraction}: pass a fraction from 0 to {MAX_HELD_OUT_FRACTION}, such as 0.1")
     if target.paired:
         raise UserError(
-            f"{HOLD_OUT_OPTION}: {trainer} also trains on the driving videos of --pairs, which may show a held-out "
+            f"--hold-out-people: {trainer} also trains on the driving videos of --pairs, which may show a held-out "
             "person; remove the option"
         )
     if not (target.packed or target.loader.lists or target.trainer.bucket_lists):
         raise UserError(
-            f"{HOLD_OUT_OPTION}: --for {trainer} has no list of clips, so the trainer would read the whole folder, with "
+            f"--hold-out-people: --for {trainer} has no list of clips, so the trainer would read the whole folder, with "
             "the held-out people; use --for webdataset or a trainer that reads a list, or build without the option and "
-            f"export the two datasets of: faceloom shards repack BUILD --out NEW {HOLD_OUT_OPTION} {fraction:g}"
+            f"export the two datasets of: faceloom shards repack BUILD --out NEW --hold-out-people {fraction:g}"
         )
     return float(fraction)
 

@@ -3,10 +3,9 @@
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
-from faceloom.video.containers import Clock, find_video_stream, open_footage, packets_of
 from faceloom.video.files.sizes import has_same_aspect
+from faceloom.video.migrations import convert_stream_times
 from faceloom.video.probe import Probe, find_size_span
 
 
@@ -18,19 +17,7 @@ def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
     """
     if not probed.joined or meta.get("source_joined"):
         return meta
-
-    def read_packet_times_s(clock: Clock | None) -> NDArray[np.float64]:
-        with open_footage(probed.path) as container:
-            stream = find_video_stream(container)
-            assert stream is not None
-            ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
-            return np.asarray(np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0))
-
-    # Earlier versions shifted each stream with a `Clock` of its own, and did not write `source_joined`. Read the times
-    # both ways, and move each of the sample's times by the difference at the nearest packet.
-    legacy_times_s = read_packet_times_s(Clock())
-    shifts_s = read_packet_times_s(None) - legacy_times_s
-    return {**meta, "pts_s": [time + shifts_s[np.abs(legacy_times_s - time).argmin()] for time in meta["pts_s"]]}
+    return {**meta, "pts_s": convert_stream_times(probed, meta["pts_s"])}
 
 
 def is_distorted(probed: Probe, meta: dict[str, Any], tolerance_s: float) -> bool:

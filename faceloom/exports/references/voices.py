@@ -18,7 +18,7 @@ def validate_voice_references(trainer: str, dataset: Path, config: CurationConfi
     capable_trainers = [name for name, target in TARGETS.items() if target.trainer.add_voices(target)]
     if trainer not in capable_trainers:
         raise UserError(
-            f"{VOICE_REFERENCES_OPTION} works only with --for {' and '.join(capable_trainers)}, not with {trainer}; "
+            f"--voice-references works only with --for {' and '.join(capable_trainers)}, not with {trainer}; "
             "remove the option"
         )
-    require_speakers(VOICE_REFERENCES_OPTION, dataset, config)
+    require_speakers("--voice-references", dataset, config)

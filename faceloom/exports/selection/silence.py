@@ -20,8 +20,7 @@ from faceloom.exports.states import ClipExportState
 from faceloom.shards.contents.measure_rows import read_measure_rows
 from faceloom.shards.contents.table import SampleTable
 
-OPTION = "--silent-share"
-SURPLUS_SILENCE_MESSAGE = f"the person is silent or listens, and {OPTION} leaves no room"
+SURPLUS_SILENCE_MESSAGE = "the person is silent or listens, and --silent-share leaves no room"
 
 
 def validate_silent_share(
@@ -36,32 +35,32 @@ def validate_silent_share(
         has_voices: Whether ``--voice-references`` was passed, which cannot be combined with this option.
     """
     if not (isinstance(share, int | float) and 0 <= share <= 1):
-        raise UserError(f"{OPTION} {share}: pass a fraction from 0 to 1, such as 0.15")
+        raise UserError(f"--silent-share {share}: pass a fraction from 0 to 1, such as 0.15")
 
     # A trainer gets audio if its model is trained on it (``uses_audio``), or if its videos have an audio ``track``.
     capable_trainers = [name for name, target in TARGETS.items() if target.uses_audio or target.track]
     if trainer not in capable_trainers:
         raise UserError(
-            f"{OPTION}: an export for {trainer} has no audio; remove the option, or pass --for with one of "
+            f"--silent-share: an export for {trainer} has no audio; remove the option, or pass --for with one of "
             f"{', '.join(capable_trainers)}"
         )
     if has_voices:
-        raise UserError(f"{OPTION} and --voice-references cannot be combined, because a silent clip has no voice")
-    rebuild_advice = f"run: faceloom build FOOTAGE --for {trainer} {OPTION} {share:g} --out NEW"
+        raise UserError("--silent-share and --voice-references cannot be combined, because a silent clip has no voice")
+    rebuild_advice = f"run: faceloom build FOOTAGE --for {trainer} --silent-share {share:g} --out NEW"
 
     # With this setting, exported clips extend beyond their samples, but roles are known only for the samples.
     if config.window.longer_s:
         raise UserError(
-            f"{OPTION}: clips exported from {dataset} are longer than its samples, so it is unknown whether the "
+            f"--silent-share: clips exported from {dataset} are longer than its samples, so it is unknown whether the "
             f"person stays silent; {rebuild_advice}"
         )
 
     # These settings make curation reject clips without speech, which matters only if some are wanted.
     if share and config.sound.min_speech_share and not config.sound.allow_silent:
         raise UserError(
-            f"{OPTION}: {dataset} was built with a filter that rejects footage without speech; {rebuild_advice}"
+            f"--silent-share: {dataset} was built with a filter that rejects footage without speech; {rebuild_advice}"
         )
-    require_speakers(OPTION, dataset, config)
+    require_speakers("--silent-share", dataset, config)
 
 
 def find_silent(dataset: Path, block: int) -> dict[str, str]:
