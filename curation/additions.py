@@ -21,9 +21,10 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from faceloom.curation.ledger import find_committed_blocks, manifest_rows, read_fragments
-from faceloom.curation.manifest import unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, parse_ids
-from faceloom.curation.manifest.former_names import find_curated_under_former_name, find_taken_down
+from faceloom.curation.manifest.migrations.former_names import find_curated_under_former_name, find_taken_down
+from faceloom.curation.manifest.migrations.unboxed import find_curated_without_box
+from faceloom.curation.migrations import may_have_skipped_entries
 from faceloom.curation.pipeline.aliases import find_aliased_videos
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ManifestSummary, ledger_path
@@ -144,11 +145,10 @@ def additions(
                 f"{out} has or will have {before.clips} videos, but --limit selects only {num_listed}; use the same "
                 "limit as before, or none"
             )
-        # Earlier releases wrote a block whose fragment was lost as an empty one, and counted its entries towards later
-        # blocks that do not contain them. If all blocks are committed and one of them is empty, resuming could
-        # therefore skip those entries for good.
         may_lack_clips = (
-            resumed.clips and 0 in before.earlier and len(find_committed_blocks(out, before.blocks)) == before.blocks
+            resumed.clips
+            and may_have_skipped_entries(before)
+            and len(find_committed_blocks(out, before.blocks)) == before.blocks
         )
         if has_all_earlier_blocks and num_listed == before.clips and not may_lack_clips:
             return resumed
@@ -191,16 +191,12 @@ def _find_additions(
             duplicate_rows = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
             original_by_clip_id |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in duplicate_rows}
 
-    # An entry with a bounding box around its person is also known if the ledger has it under the id of its time span
-    # alone, because earlier releases left the box out of the id.
+    # An entry is also known if the ledger has it under an id without its box, or under a former name.
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
     ledger_ids = parse_ids(pa.chunked_array(block_ids, pa.string()))
-    known_ids = np.sort(
-        np.concatenate([ledger_ids, clip_ids_to_uint64(unboxed.find_curated_without_box(manifest, outcomes))])
-    )
+    known_ids = np.sort(np.concatenate([ledger_ids, clip_ids_to_uint64(find_curated_without_box(manifest, outcomes))]))
     is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
 
-    # Earlier releases also listed some footage under other names, and it must not be curated a second time.
     names = read_fragments(paths, ["dataset", "source_key"])
     if paths and (renamed_ids := find_curated_under_former_name(manifest, is_new, names)):
         known_ids = np.sort(np.concatenate([known_ids, clip_ids_to_uint64(renamed_ids)]))

@@ -155,7 +155,7 @@ class Decision:
     copied_from: CopyOrigin | None = None
     """The original of a sample that was copied instead of being made again. Samples of former algorithms are copied
     when their entry is processed again to apply a reviewer's cut, see
-    :mod:`faceloom.curation.pipeline.carried_samples`.
+    :mod:`faceloom.curation.pipeline.migrations.carried_samples`.
     """
 
 
@@ -182,7 +182,7 @@ def make_ledger_row(decision: Decision, shard_sample: int | None) -> dict[str, A
         TRIED_CUTS_COLUMN: json.dumps(decision.tried_cuts) if decision.tried_cuts else None,
         "shard_sample": shard_sample,
         **decision.statistics,
-        "leap_marks": None,  # Only ledgers of earlier releases have values.
+        "leap_marks": None,  # Read by ``character/migrations.py``, and never filled.
         "text_boxes": decision.text_boxes,
         "track": decision.track,
         "lane": decision.lane,
@@ -267,7 +267,7 @@ def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table
     root = find_dataset(root)
     tables = [*read_fragments(block_tables(root / LEDGER_FOLDER), names)]
     return (
-        pa.concat_tables(tables, promote_options="default")  # A later version may add columns.
+        pa.concat_tables(tables, promote_options="default")  # Fragments may differ in their columns.
         if tables
         else SCHEMA.empty_table().select([name for name in names or SCHEMA.names if name in SCHEMA.names])
     )

@@ -25,14 +25,14 @@ from faceloom.curation.planning.checks import (
     refuse_name_clashes,
 )
 from faceloom.curation.planning.fingerprints import compute_fingerprints
-from faceloom.curation.planning.later_runs import (
+from faceloom.curation.planning.lengths import LengthReadOptions
+from faceloom.curation.planning.migrations import (
     continue_first_run,
     describe_run,
     recover_first_defaults,
     recover_first_record,
     update_to_present_algorithms,
 )
-from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.model_files import weights
 from faceloom.curation.planning.pools import PoolSizes, size_face_and_flow_pools
 from faceloom.curation.planning.resuming import (
@@ -182,8 +182,7 @@ def prepare_plan(
     block_runs = BlockRuns(out)
     first_record = old_record or recover_first_record(block_runs, config, run, record)
     if first_record is None and (first_config := recover_first_defaults(block_runs, config, run)) != config:
-        # The record is lost, and the blocks do not match today's defaults. An earlier release may have written them for
-        # the same command, so plan again with that release's defaults.
+        # The record is lost, and the blocks do not match today's defaults. Plan again with the recovered ones.
         return prepare_plan(
             first_config,
             manifest_path,

@@ -25,8 +25,8 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
         UserError: If a setting is unknown or invalid, or if one of the dataset's measures is switched off.
     """
     # If `source` omits a setting, use the dataset's value for the flow and the face tokens (which the hardware may have
-    # chosen), for the measures, and wherever the dataset has the default of an earlier release. Otherwise these would
-    # look like changes that the user has asked for.
+    # chosen), for the measures, and wherever the dataset has a former default. Otherwise these would look like
+    # changes that the user has asked for.
     kept_settings = {"flow": values(was.flow), "face": values(was.face), "measures": was.measures}
     config = load(CurationConfig, source, overrides, base=was, defaults=[select_former_defaults(was), kept_settings])
     recorded_settings = leaves(was.measures, "measures.")

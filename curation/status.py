@@ -246,7 +246,7 @@ def status_of(dataset: AnyPath) -> Status:
 def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[LeaseObservation, ...]) -> tuple[JobStatus, ...]:
     """List the unfinished commands of a dataset and of its build's export.
 
-    Plain ``curate`` and earlier releases write no job file, so their state is inferred from leases and records.
+    The state of a command without a job file, such as plain ``curate``, is inferred from leases and records.
     """
     jobs = {job.name: job for job in find_unfinished_jobs(dataset)}
     with suppress(OSError):  # The storage credentials may give access to the dataset folder only.

@@ -62,8 +62,7 @@ class TimeBreakdown:
     """The number of photos. They have no duration, and are not included in any other number."""
 
     def __post_init__(self) -> None:
-        # Every list of reasons shows `seconds` first, so that figure must be the one that sorts. Sorting here also
-        # covers a breakdown that an earlier release has cached in another order.
+        # Every list of reasons shows `seconds` first, so that figure must be the one that sorts.
         ordered_costs = sorted(
             self.costs, key=lambda cost: (cost.outcome != "kept", -cost.seconds, -cost.full_seconds, cost.rule)
         )

@@ -1,8 +1,8 @@
 """Read the stretches of a dataset, a few thousand ledger rows at a time.
 
-Curation records the stretches in the ledger, but a repack drops them, and plain ``curate`` wrote none up to 0.7.0. For
-an entry without them, the time span of its first sample has to be read from the sample itself, in the shard of its
-block, because the entry's row has the times of the whole entry. A span that is not read from a shard is estimated.
+Curation records the stretches in the ledger, but they are optional, and a repack drops them. For an entry without them,
+the time span of its first sample has to be read from the sample itself, in the shard of its block, because the entry's
+row has the times of the whole entry. A span that is not read from a shard is estimated.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,8 +1,7 @@
 """Convert ledger rows into a table of stretches that accounts for every second of their footage.
 
-Curation records the stretches in the ledger's column ``stretches``. Some rows lack them, such as those of a repack, or
-of plain ``curate`` up to 0.7.0. Their stretches are derived from the time spans of the entry and its samples. These
-ledger columns are used for that:
+Curation records the stretches in the ledger's column ``stretches``. Some rows lack them, such as those of a repack.
+Their stretches are derived from the time spans of the entry and its samples. These ledger columns are used for that:
 
 - ``t0_s`` and ``t1_s`` are the entry's span in the manifest, or a further sample's own span.
 - ``duration_s`` is the time from the entry's first frame to its last.
@@ -27,7 +26,7 @@ from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, to_display_rules
 
 NOT_CHOSEN_REASON = "not_chosen"
-"""The reason for ``unused`` time in an entry from which an earlier release took only the best windows."""
+"""The reason for ``unused`` time in an entry without recorded stretches, of which only the best windows were taken."""
 REMOVED_REASON = "removed"
 """The reason for ``unused`` time whose sample is not in this dataset, such as one that a repack has left out."""
 
@@ -35,7 +34,7 @@ COLUMNS = [
     *("clip_id", "dataset", "source_key", "t0_s", "t1_s", "of_clip", "outcome", "rule", "value", "threshold", "error"),
     *("duration_s", "source_fps", "analysis_fps", "single_run_s", "face_height_px", "lane", "stretches"),
 ]
-"""The ledger columns that are needed to build the stretches. Older ledgers lack some of them."""
+"""The ledger columns that are needed to build the stretches. A ledger may lack some of them."""
 
 SCHEMA = pa.schema(
     [

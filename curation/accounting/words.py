@@ -81,7 +81,7 @@ def describe_stretch_outcome(stretch: Mapping[str, Any], config: "CurationConfig
     from faceloom.curation.rules.reasons import in_words
 
     if outcome == "rejected" and stretch["value"] is not None:
-        with suppress(KeyError):  # The rule may belong to another release.
+        with suppress(KeyError):  # A ledger may name an unknown rule.
             return _describe_too_short(stretch, config) or in_words(
                 rule, stretch["value"], stretch["threshold"], config
             )

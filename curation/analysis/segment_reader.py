@@ -2,19 +2,16 @@
 
 ``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
 numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
-``former_inputs`` are the inputs under which an earlier release stored the result. Such a result is used only without
-the footage. ``store.adopt`` copies such a result to the present inputs, so that ``get`` finds it.
 
 *Sightings* are the raw results of tracking one face, such as its landmarks and pose in each frame, before any threshold
 is applied. Their *rigid points* are the points of the face that no expression moves.
 """
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from itertools import pairwise
-from typing import Any
 
 import numpy as np
 
@@ -22,6 +19,7 @@ from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, scan_census_frames
 from faceloom.curation.analysis.embeddings import FaceTrackEmbedding, FaceTrackObservations, embed_face_tracks
 from faceloom.curation.analysis.full_pass import FullPass
+from faceloom.curation.analysis.migrations import adopt_former_census, adopt_former_panel, adopt_former_sightings
 from faceloom.curation.analysis.overlay_reader import OverlayReader
 from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.pictures import FrameThumbnails
@@ -43,7 +41,7 @@ from faceloom.curation.analysis.store.tables import (
     round_track_points,
 )
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.analysis.track import TRACK_BYTES, Sightings, refit_sightings, track_face_in_frames
+from faceloom.curation.analysis.track import TRACK_BYTES, Sightings, track_face_in_frames
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder
 from faceloom.curation.character.silhouettes import keep_lasting_silhouettes
@@ -63,7 +61,7 @@ from faceloom.curation.quality.mishaps import choose_looks, find_conversion_erro
 from faceloom.curation.stored_settings import store_section
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Region
-from faceloom.landmarks.lips import LIPS_KEY, get_lip_tags
+from faceloom.landmarks.lips import get_lip_tags
 from faceloom.video.shared_reader import SharedReader
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -224,8 +222,9 @@ class SegmentReader:
             # "own picture" marks results that were narrowed to the camera's image, and "no walls" those in which the
             # lines of a patterned wall, such as blinds, were not taken for seams.
             camera_region_key = ["own picture", 2] if config.overlays.find else []
-            place = [frames_key, face, others, content, *camera_region_key]
-            return self.store.get(PANELS_TABLE, [*place, "no walls"], find, former_inputs=place)
+            panel_inputs = [frames_key, face, others, content, *camera_region_key, "no walls"]
+            adopt_former_panel(self.store, panel_inputs)
+            return self.store.get(PANELS_TABLE, panel_inputs, find)
 
         frames_key = hash_inputs([times_s, self._size])
 
@@ -239,10 +238,8 @@ class SegmentReader:
         if wants_silhouettes:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
-        # ``inputs[2]`` holds the census settings. An earlier release stored its census under their plain values,
-        # without the settings that no longer exist, which ``store_section`` adds as constants.
-        former_inputs = [*inputs[:2], config.census.model_dump(mode="json", exclude={"fps", "rest"}), *inputs[3:]]
-        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable, former_inputs), locate_panel
+        adopt_former_census(self.store, inputs, config.census)
+        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable), locate_panel
 
     def detect_conversion_errors(self, census_frames: CensusFrames, panel: Region | None = None) -> dict[str, float]:
         """Return the statistics that say whether a shot lies on its side or has red and blue swapped.
@@ -468,33 +465,13 @@ class SegmentReader:
             "shots": None if one_shot else store_section("shots", config.shots),
             "panel": panel,
         }
+        # The tags say how the poses are fitted, and how the lips are corrected.
+        tagged_inputs = {**inputs, **POSE_TAGS, **get_lip_tags(self._config.weights)}
         with self._clock.step("landmarks"):
-            sightings = self._get_sightings(inputs, run_tracker, canonical, panel)
+            adopt_former_sightings(self.store, tagged_inputs, inputs, self._config.weights.lips, canonical, panel)
+            sightings = self.store.get(TRACKS_TABLE, tagged_inputs, run_tracker)
         false_cuts = self.full_pass.find_false_cuts(sightings.cuts, sampling, panel)
         return replace(sightings, cuts=[cut for cut in sightings.cuts if cut not in false_cuts])
-
-    def _get_sightings(
-        self,
-        inputs: dict[str, Any],
-        run_tracker: Callable[[], Sightings],
-        canonical: CanonicalFace,
-        panel: Region | None,
-    ) -> Sightings:
-        """Return the stored sightings for ``inputs``, or else those of ``run_tracker``.
-
-        The key also holds tags that say how the poses are fitted (:data:`POSE_TAGS`) and how the lips are corrected.
-        With the footage, sightings that an earlier release stored without these tags are computed again. Without it,
-        they are accepted, so that a dataset's analysis can be read as it was made. Their lips then stay as they are,
-        and if they lack the pose tags too, their poses and rigid points are fitted again from their landmarks.
-        """
-        uncorrected_inputs = {**inputs, **POSE_TAGS}
-        tagged_inputs = {**uncorrected_inputs, **get_lip_tags(self._config.weights)}
-        if not self.store.footage:
-            self.store.adopt(TRACKS_TABLE, tagged_inputs, {**uncorrected_inputs, LIPS_KEY: self._config.weights.lips})
-            refit = partial(refit_sightings, panel=panel, canonical=canonical)
-            self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
-
-        return self.store.get(TRACKS_TABLE, tagged_inputs, run_tracker, former_inputs=uncorrected_inputs)
 
     @property
     def _size(self) -> tuple[int, int]:

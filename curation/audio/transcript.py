@@ -52,9 +52,8 @@ class Transcript:
         span_s: The start and end of the span.
         complete: False if a part of the span was not transcribed, so that words may be missing.
         missed: The spans with speech that Whisper could not make out.
-        speech: The spans in which the speech detector found speech. None for transcripts of earlier releases, which did
-            not store them.
-        probabilities: Whisper's probability of each word, or None if they are unknown. Earlier releases did not store them.
+        speech: The spans in which the speech detector found speech, or None if they are not stored.
+        probabilities: Whisper's probability of each word, or None if they are unknown.
     """
 
     language: str = ""

@@ -60,7 +60,7 @@ def read_language_tokens(folder: Path) -> dict[str, int]:
     if not config.get("is_multilingual", config["vocab_size"] != _ENGLISH_ONLY_VOCAB_SIZE):
         return {}
     tokens = config.get("lang_to_id")
-    if not tokens:  # earlier versions of transformers did not save this table
+    if not tokens:  # transformers has not always saved this table
         vocabulary = _read_json_object(folder / "vocab.json") | _read_json_object(folder / "added_tokens.json")
         described_tokens = _read_json_object(folder / "tokenizer_config.json").get("added_tokens_decoder", {})
         vocabulary |= {token["content"]: int(token_id) for token_id, token in described_tokens.items()}

@@ -51,7 +51,6 @@ class CensusConfig(Section):
     @classmethod
     def _overlap_asks_for_tiles(cls, data: Any) -> Any:
         """Let ``tiles`` default to 4 if ``overlap`` is set."""
-        # The first release had 4 tiles by default, so its configurations may set only their overlap.
         return {"tiles": 4, **data} if isinstance(data, dict) and "overlap" in data else data
 
     @model_validator(mode="after")

@@ -34,9 +34,9 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
 from faceloom.curation.pipeline.allowance import check_video_duration, compute_extra_deadline_s
-from faceloom.curation.pipeline.carried_samples import CarriedSample, Sample, carry_samples
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.fetch import LastSourceCache, LocalSource
+from faceloom.curation.pipeline.migrations.carried_samples import CarriedSample, Sample, carry_samples
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reuse_tally import VideoReuse
 from faceloom.curation.planning.model_files import face_weights

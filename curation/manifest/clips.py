@@ -56,7 +56,7 @@ SCHEMA = pa.schema(
 """The columns of a manifest. :class:`Clip` describes them."""
 
 is_manifest = has_columns(lambda names: {"clip_id", "path"} <= {*names} <= {*SCHEMA.names})
-"""A predicate that says whether a Parquet file is a manifest. Manifests of older versions have fewer columns."""
+"""A predicate that says whether a Parquet file is a manifest. A manifest need not have all columns."""
 
 _REQUIRED_COLUMNS = ("dataset", "source_key", "path")
 """The columns that a manifest must have. Any other missing column is computed, or treated as unknown."""

@@ -6,13 +6,23 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.curation.manifest.clips import Manifest, record_batches, write_batches
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.clips import Clip, Manifest, record_batches, write_batches
+from faceloom.curation.manifest.migrations.unboxed import make_unboxed_id
 from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.whole_files import remove_files
 
 _MANIFEST_BATCH_ENTRIES = 4096
 """The number of entries that are read from a manifest at a time."""
+
+
+def is_video_taken_down(clip: Clip, taken_down: TakedownKeys) -> bool:
+    """Return whether a takedown covers a manifest entry, either with its box or without it."""
+    if not taken_down:
+        return False
+
+    # ``has`` looks up both ``clip_id`` and ``of_clip`` among the ids that were taken down, so the id without the box is
+    # passed as the latter. The entry's other fields let it match by source, person or licence too.
+    return taken_down.has({"clip_id": clip.clip_id, "of_clip": make_unboxed_id(clip), **vars(clip)})
 
 
 def write_manifest_without(manifest: Manifest, taken_down: TakedownKeys, path: Path) -> None:

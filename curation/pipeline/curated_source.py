@@ -1,8 +1,6 @@
 """Reopen the source of a curated video, and refuse it if it is no longer the file that was curated.
 
-A source is normally verified by the checksum in its ledger row. Older datasets lack that, so the checksum is then taken
-from the block's stored analysis. If that has none either, the source's frames are compared with a sample that was cut
-from it.
+A source is verified by the checksum in its ledger row, or by its :class:`SourceEvidence` if the row has none.
 
 A :class:`LastSourceCache` fetches a source if it is remote, and keeps the latest copy and probe.
 """
@@ -11,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property, lru_cache
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -19,16 +17,13 @@ import pyarrow as pa
 
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.source_check import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache
+from faceloom.curation.pipeline.migrations.source_evidence import LedgerPlace, SourceEvidence
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.ledger_table import LedgerTable
-from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
-from faceloom.shards.schema import decode_field
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.sources import MovedSources
-from faceloom.shards.side_tables.stored_checksums import read_block_checksums
 from faceloom.storage.transfers import StorageConfig, current
 from faceloom.video.errors import FetchError, SourceChangedError, VideoError
 from faceloom.video.probe import Probe
@@ -37,58 +32,6 @@ COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "audio_path", 
 """The ledger columns that :class:`SourceFinder` needs."""
 _MAX_CACHED_SOURCES = 32
 """The number of sources whose probes a :class:`SourceOpener` remembers."""
-
-
-@dataclass(frozen=True)
-class _SourceEvidence:
-    """What a dataset holds to identify a source whose ledger row has no checksum.
-
-    Attributes:
-        root: The dataset.
-        block: The block that has the row.
-        clip: The id of the input video, under which its analysis is stored.
-        sample: The id of the row's sample, or None if the row was not kept.
-        crf: The quality setting with which the sample's video was encoded.
-    """
-
-    root: Path
-    block: int
-    clip: str
-    sample: str | None
-    crf: int
-
-    def find_checksum(self) -> str | None:
-        """Return the source's checksum from the block's stored analysis, or None if it is not there."""
-        return _read_checksums(self.root, self.block).get(self.clip)
-
-    def match(self, probed: Probe) -> bool:
-        """Return whether the file ``probed`` shows the sample's images. Return True if they cannot be compared."""
-        if self.sample is None:
-            return True
-        try:
-            index = read_index(index_path(self.root, self.block))
-            tar = tar_path(self.root, self.block)
-            meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
-        except DamageError, KeyError:
-            return True
-        return source_matches_sample(probed, decode_field("meta.json", meta), video, self.crf)
-
-
-@dataclass(frozen=True)
-class _LedgerPlace:
-    """Where the ledger row of an input video is: its dataset, its block if that is known, and its id."""
-
-    root: Path
-    block: int | None
-    clip: str
-
-    def ignored_crop(self, probed: Probe) -> bool:
-        """Return whether the video was curated without the crop that its file stores, as earlier versions did."""
-        if probed.crop is None:
-            return False
-        table = LedgerTable(self.root, None if self.block is None else [self.block])
-        row = table.find([self.clip], ["width_px", "height_px"]).get(self.clip, {})
-        return bool(row.get("width_px")) and probed.was_read_uncropped(row["width_px"], row["height_px"])
 
 
 @dataclass(frozen=True)
@@ -104,11 +47,11 @@ class CuratedSource:
 
     clip: Clip
     checksum: str | None = None
-    traces: _SourceEvidence | None = None
-    place: _LedgerPlace | None = field(default=None, compare=False)
+    traces: SourceEvidence | None = None
+    place: LedgerPlace | None = field(default=None, compare=False)
 
     def find_checksum(self) -> str | None:
-        """Return the checksum from the ledger, or else from the stored analysis, where earlier releases kept it, or None."""
+        """Return the checksum from the ledger, or else from :attr:`traces`, or None."""
         return self.checksum or (self.traces.find_checksum() if self.traces else None)
 
     def probe(self, sources: LastSourceCache, clock: StepClock) -> Probe:
@@ -189,8 +132,8 @@ class SourceFinder:
             # Only a kept row has a sample. The row of a further sample names its input video in ``of_clip``, which is
             # null in the video's own row.
             sample = row["clip_id"] if row["outcome"] == "kept" else None
-            traces = _SourceEvidence(self._root, block, clip_id, sample, self._config.sample_video.crf)
-        return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, block, clip_id))
+            traces = SourceEvidence(self._root, block, clip_id, sample, self._config.sample_video.crf)
+        return CuratedSource(clip, row["file_checksum"], traces, LedgerPlace(self._root, block, clip_id))
 
 
 class DuplicateSources:
@@ -271,9 +214,3 @@ class SourceOpener:
         """Release all fetched copies."""
         for sources in self._caches.values():
             sources.close()
-
-
-@lru_cache(maxsize=256)
-def _read_checksums(root: Path, block: int) -> dict[str, str]:
-    """Return the source checksums in the stored analysis of one block, by clip id."""
-    return {row["clip_id"]: row["source"] for row in read_block_checksums(root, block).to_pylist()}

@@ -9,7 +9,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from itertools import starmap
 from pathlib import Path
 
 import numpy as np
@@ -21,7 +20,8 @@ from faceloom.curation.additions import clip_ids_to_uint64
 from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, make_id
-from faceloom.curation.pipeline.carried_samples import CarriedSample
+from faceloom.curation.pipeline.migrations.carried_samples import CarriedSample
+from faceloom.curation.pipeline.migrations.source_evidence import was_analysed_uncropped
 from faceloom.curation.pipeline.reuse_tally import VideoReuse
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
@@ -159,8 +159,8 @@ class ReusableAnalysis:
 
         Args:
             source: The checksum that the video's file has now.
-            probed: The file's properties. A file may store a crop in its container, which earlier versions ignored. If
-                the stored analysis has such an uncropped frame size, the source counts as changed.
+            probed: The file's properties. The source counts as changed if it was analysed without the crop that it
+                stores.
 
         Returns:
             The analysis tables under the video's current id, and a report. The tables are empty if nothing can be
@@ -175,10 +175,8 @@ class ReusableAnalysis:
         # This table has a row for each segment, with the checksum that the source had then.
         if SEGMENTS.name in tables and set(tables[SEGMENTS.name]["source"].to_pylist()) != {source}:
             return {}, VideoReuse(changed=True)
-        if probed and SEGMENTS.name in tables:
-            sizes = zip(*tables[SEGMENTS.name].select(["width", "height"]).to_pydict().values(), strict=True)
-            if any(starmap(probed.was_read_uncropped, sizes)):
-                return {}, VideoReuse(changed=True)
+        if probed and SEGMENTS.name in tables and was_analysed_uncropped(tables[SEGMENTS.name], probed):
+            return {}, VideoReuse(changed=True)
         renamed_tables = {
             name: rows.set_column(0, "clip_id", pa.repeat(clip.clip_id, len(rows))) for name, rows in tables.items()
         }

@@ -142,7 +142,7 @@ def _set_block_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> Manife
 def _matches_committed_blocks(summary: ManifestSummary, out: Path) -> bool:
     """Return whether the committed blocks of the latest manifest have the sizes that ``summary`` lists.
 
-    They may not if the record was deleted, and an earlier release had written shorter blocks.
+    They may not if the record was deleted, so that the sizes had to be planned again.
     """
     committed_blocks = [
         block for block in sorted(find_committed_blocks(out, summary.blocks)) if block >= len(summary.earlier)

@@ -24,7 +24,7 @@ def compute_fingerprints(config: CurationConfig, tree: Mapping[str, Any] | None 
     """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it.
 
     Args:
-        tree: The same settings as an earlier release has recorded them, in order to get that release's fingerprints.
+        tree: The stored form of the settings to hash, such as that in a dataset's record. By default, it is computed.
     """
     tree = store_config(config) if tree is None else tree
 

@@ -32,7 +32,7 @@ from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, make_ids, parse_ids, with_ids
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.host.messages.defects import identify_installation
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision, ledger_path
 from faceloom.shards.decisions.places import list_committed_blocks

@@ -23,7 +23,7 @@ from numpy.typing import NDArray
 from faceloom.arrow.nulls import null_unless
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, parse_ids, with_ids
-from faceloom.curation.manifest.former_names import find_taken_down
+from faceloom.curation.manifest.migrations.former_names import find_taken_down
 from faceloom.curation.planning.lengths import (
     CLIP_LENGTH_DTYPE,
     LengthReader,

@@ -24,7 +24,7 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
 from faceloom.curation.planning.revisions import apply_revisions
 from faceloom.curation.planning.segments import split_long_videos

@@ -19,7 +19,7 @@ from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, writ
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.fingerprints import compute_fingerprints, list_setting_changes
-from faceloom.curation.planning.later_runs import describe_run, update_to_present_algorithms
+from faceloom.curation.planning.migrations import describe_run, update_to_present_algorithms
 from faceloom.curation.planning.model_files import fetch_large_models, weights
 from faceloom.curation.planning.notes import describe_later_run
 from faceloom.curation.planning.pools import PoolSizes

@@ -221,7 +221,7 @@ EFFECTS: tuple[Effect, ...] = (
         "controls where a shot ends",
         stale=_collect_statistics_from("track"),
     ),
-    # This does not affect every video. `faceloom.curation.character.leap_marks` tells which ones it does.
+    # This does not affect every video. `faceloom.curation.character.migrations` tells which ones it does.
     Effect(
         ("continuity",), "measurement", "controls where a jump ends a shot", stale=_collect_statistics_from("track")
     ),
@@ -355,9 +355,8 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "is a threshold, and also limits how wide a crop may be",
         stale=_CROP_STATISTICS,
-        # Adding `0 * other_in_crop` restricts the condition to the rows that have this statistic. A run that took only
-        # the best windows, as plain `curate` did up to 0.7.0, did not measure it. The sum is then NaN, and the
-        # comparison does not hold.
+        # Adding `0 * other_in_crop` restricts the condition to the rows that have this statistic. In other rows, the
+        # sum is NaN, and the comparison does not hold.
         condition=statistic("face_crop_share") + 0 * statistic("other_in_crop")
         < setting("character.min_face_window_share"),
     ),

@@ -87,8 +87,8 @@ def statistic_columns(ledger: pa.Table, config: CurationConfig | None = None) ->
 def read_recorded_decisions(ledger: pa.Table, config: CurationConfig | None = None) -> Decisions:
     """Return the decisions that are stored in the ledger.
 
-    The rule is :data:`NO_RULE` where no rule rejected the row, and also where the stored rule is unknown to this
-    release or to ``config``.
+    The rule is :data:`NO_RULE` where no rule rejected the row, and also where the stored rule is not among those
+    of ``config``.
     """
     return Decisions(
         outcome=_encode_column(ledger, "outcome", OUTCOMES),

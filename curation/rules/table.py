@@ -714,7 +714,7 @@ def list_rules(config: CurationConfig | None) -> tuple[Rule, ...]:
 
 
 def find_rule(name: str | None, config: CurationConfig | None) -> Rule | None:
-    """Return the rule with this name, or None if it belongs to another release, or to a measure that ``config`` lacks.
+    """Return the rule with this name, or None if it is unknown or belongs to a measure that ``config`` lacks.
 
     A built-in rule is returned as it is in :data:`RULES`, without the lower minimum that :func:`list_rules` may apply
     to short takes.

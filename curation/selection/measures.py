@@ -16,8 +16,9 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.config import leaves, values
-from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, hash_inputs
-from faceloom.curation.analysis.store.tables import TRACKS_TABLE
+from faceloom.curation.analysis.migrations import adopt_former_measure_result
+from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed
+from faceloom.curation.analysis.store.keys import hash_shot
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
@@ -206,24 +207,18 @@ class StoredMeasure:
 
         # A user's measure may read anything from the window, which is what the base class assumes.
         measure_class = self.kind.packaged_class or PackagedMeasure
-        inputs = [self.kind.identity, measure_class.make_window_key(window, _hash_shot)]
 
-        # A result without the tag is used only without the footage, to read a dataset's analysis as it was made.
-        unfixed_inputs = None
+        def make_untagged_inputs(hash_function: Callable[[Shot], str]) -> list[object]:
+            return [self.kind.identity, measure_class.make_window_key(window, hash_function)]
+
+        inputs = make_untagged_inputs(hash_shot)
         if measure_class.cache_tag:
-            unfixed_inputs = inputs
-            inputs = [*inputs, measure_class.cache_tag]
-
-        # The key includes a hash of the head poses. Without the footage, the store may have *adopted* a track from an
-        # earlier release and fitted its poses again, which changes that hash. Faceloom's own measures do not read the
-        # poses, so their results under the former hash are adopted too. A user's measure may read them, so its results
-        # are not.
-        if self.kind.packaged_class and self.store.list_adopted_results(TRACKS_TABLE):
-            former_inputs = [self.kind.identity, measure_class.make_window_key(window, self._hash_shot_before_refit)]
-            self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
+            inputs.append(measure_class.cache_tag)
+        if self.kind.packaged_class:
+            adopt_former_measure_result(self.store, MEASURES_TABLE, inputs, make_untagged_inputs)
 
         try:
-            result = self.store.get(MEASURES_TABLE, inputs, compute_result, former_inputs=unfixed_inputs)
+            result = self.store.get(MEASURES_TABLE, inputs, compute_result)
         except NotAnalysed:
             if self.kind.decides:
                 self.unmeasured_spans.append(UnmeasuredSpan(self.name, t0_s, t1_s))
@@ -276,17 +271,6 @@ class StoredMeasure:
         # ``using`` gives a copy of the measure that works with other loaded tools, here with the caching
         # ``transcribe``.
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=transcribe)))
-
-    def _hash_shot_before_refit(self, shot: Shot) -> str:
-        """Return the hash that a shot had with the earlier build's head poses, or "" if that build did not track it."""
-        if "_former_digest" not in shot.memo:
-            shot.memo["_former_digest"] = ""
-            for sightings in self.store.list_adopted_results(TRACKS_TABLE):
-                start = int(np.searchsorted(sightings.times_s, shot.times_s[0]))
-                record = sightings.record.frames(slice(start, start + len(shot.record)))
-                if np.array_equal(record.points, shot.record.points, equal_nan=True):
-                    shot.memo["_former_digest"] = _hash_shot(replace(shot, record=record, memo={}))
-        return str(shot.memo["_former_digest"])
 
     @cached_property
     def _earlier(self) -> list[StoredMeasureResult]:
@@ -385,13 +369,3 @@ def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tu
 def _hash_weights(kind: type[Measure], settings_json: str, versions: WeightsConfig) -> list[str]:
     """Return the hashes of a measure's weights. Its settings are passed as JSON so that the call can be cached."""
     return kind.model_validate_json(settings_json).with_weight_versions(versions).weight_hashes()
-
-
-def _hash_shot(shot: Shot) -> str:
-    """Return a hash of the shot's frame times, frame size and landmarks. It is cached in ``shot.memo``."""
-    if "_digest" not in shot.memo:
-        record = shot.record
-        shot.memo["_digest"] = hash_inputs(
-            [shot.times_s, shot.fps, record.width, record.height, record.points, record.pose]
-        )
-    return str(shot.memo["_digest"])

@@ -29,7 +29,7 @@ from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import list_rules

@@ -23,7 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
-from faceloom.curation.character.leap_marks import shots_differ
+from faceloom.curation.character.migrations import shots_differ
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.reconfiguration import reconfigured

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import open_manifest
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.curation.planning.segments import get_matching_segment_settings
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command, quote_path

@@ -7,7 +7,7 @@ import pytest
 
 from faceloom.curation.additions import additions
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.curation.manifest.former_names import find_curated_under_former_name
+from faceloom.curation.manifest.migrations.former_names import find_curated_under_former_name
 from faceloom.ingest.corpora.table import FOLDER
 from faceloom.ingest.manifest_builder import ingest
 from faceloom.shards.dataset import DatasetRecord

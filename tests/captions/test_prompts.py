@@ -335,7 +335,7 @@ def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_end
 
 @pytest.mark.parametrize(("frames", "longer"), [(81, True), (49, False)])
 def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video, server, monkeypatch, frames, longer):
-    monkeypatch.setattr("faceloom.curation.pipeline.curated_source.source_matches_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.curation.pipeline.migrations.source_evidence.source_matches_sample", lambda *_: True)
     source, (y, x) = tmp_path / "a.mp4", np.mgrid[:160, :240]
     with av.open(source, "w") as file:  # red is x, green is y, and blue is twice the frame's number
         stream = add_video(file, "libx264", 16, {"crf": "5", "preset": "ultrafast"}, width=240, height=160)
@@ -387,7 +387,7 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
 
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
     fetched, fetch = [], "faceloom.curation.pipeline.fetch"
-    monkeypatch.setattr("faceloom.curation.pipeline.curated_source.source_matches_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.curation.pipeline.migrations.source_evidence.source_matches_sample", lambda *_: True)
     monkeypatch.setattr("faceloom.captioning.captioner._CONCURRENT_REQUESTS", 1)
     monkeypatch.setattr(f"{fetch}.is_remote", lambda _: True)
     monkeypatch.setattr(f"{fetch}.download", lambda path, copy, _: (fetched.append(path.stem), shutil.copy(path, copy)))

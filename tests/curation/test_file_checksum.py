@@ -13,6 +13,7 @@ from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import curated_source
 from faceloom.curation.pipeline.fetch import read_checksum
+from faceloom.curation.pipeline.migrations import source_evidence
 from faceloom.stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
 from tests.curation.execution.candidates import candidate, passed
@@ -50,7 +51,7 @@ def test_a_failed_row_has_the_checksum_of_the_files_that_exist(tmp_path, decide,
 
 
 def test_a_still_keeps_its_id_when_a_released_row_is_decided_again_and_gets_a_checksum(tmp_path, monkeypatch):
-    monkeypatch.setattr(curated_source, "_read_checksums", lambda *_: {"old": OF_DIGITS})
+    monkeypatch.setattr(source_evidence, "_read_checksums", lambda *_: {"old": OF_DIGITS})
     row = dict.fromkeys(curated_source.COLUMNS) | {
         "clip_id": "old",
         "dataset": "set",

@@ -5,7 +5,7 @@ simply not there. The keys do not say how the frames were repaired, so the calle
 they are damaged or need other deinterlacing.
 
 The store is *compact*: to save space, it rounds some results, and compresses their large arrays with
-:func:`pack_array`. Older datasets may have exact results in plain lists. These are rounded and compressed when a build
+:func:`pack_array`. A stored table may also hold exact results in plain lists. These are rounded and compressed when a build
 reuses them, and are served as they are to a reader without the footage.
 """
 
@@ -109,7 +109,6 @@ class AnalysisStore:
         inputs: object,
         compute: Callable[[], T],
         usable: Callable[[T], bool] = lambda _: True,
-        former_inputs: object = None,
     ) -> T:
         """Return the cached result for ``inputs``, or compute it. Either way, record it for saving.
 
@@ -117,16 +116,12 @@ class AnalysisStore:
             inputs: Everything that the result depends on besides the source, in a form that :func:`hash_inputs` accepts.
             compute: Computes the result. Its errors are passed on.
             usable: Says whether a cached result may be used. If not, it is computed again.
-            former_inputs: The inputs by which an earlier release stored its own result. That serves only without
-                footage, so that a dataset's analysis can be read as it was made. With footage, it is computed again.
 
         Raises:
             NotAnalysed: If caching is on and the result must be computed, but there is no footage.
         """
         if self.source is None:
             return self.record_result(table, inputs, compute())
-        if former_inputs is not None and not self.footage:
-            self.adopt(table, inputs, former_inputs)
         key = self._compute_key(table, inputs, self.is_compact)
         row = self._recorded_rows.get(table.name, {}).get(key)
         if row is None:
@@ -169,7 +164,7 @@ class AnalysisStore:
         Nothing happens if there is no such result, or if there already is one for ``inputs``.
 
         Args:
-            former_inputs: The inputs by which an earlier release knew the result.
+            former_inputs: The inputs under which the result was stored.
             convert: Brings the result up to date without the footage. By default, it is taken as it is.
         """
         key = self._compute_key(table, inputs, self.is_compact)

@@ -5,7 +5,9 @@ from typing import Any
 from faceloom.curation.analysis.faceless_spans import compute_look_gap_s
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.segments import SourceSegment
+from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure.view import Shot
 from faceloom.curation.planning.model_files import census_weights
 from faceloom.curation.stored_settings import store_section
 from faceloom.weights.models import sha256_of
@@ -30,3 +32,13 @@ def get_looks_key(segment: SourceSegment, config: CurationConfig) -> list[Any]:
 def get_census_model_key(config: CurationConfig) -> list[str]:
     """Return the values that identify the face models and their runtime in a key of the store."""
     return [config.landmarks.runtime, *map(sha256_of, census_weights(config))]
+
+
+def hash_shot(shot: Shot) -> str:
+    """Return a hash of the shot's frame times, frame size and landmarks. It is cached in ``shot.memo``."""
+    if "_digest" not in shot.memo:
+        record = shot.record
+        shot.memo["_digest"] = hash_inputs(
+            [shot.times_s, shot.fps, record.width, record.height, record.points, record.pose]
+        )
+    return str(shot.memo["_digest"])

@@ -202,7 +202,7 @@ def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
 
     macOS's ``._NAME`` files stay, because those with a video's suffix are reported later with a reason of their own.
 
-    Hidden files include the deleted videos of phones, and the old versions that editors and sync tools keep.
+    Hidden files include the deleted videos of phones, and the backups that editors and sync tools keep.
 
     Args:
         contents: The folders, which are modified in place.

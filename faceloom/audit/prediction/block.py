@@ -27,7 +27,7 @@ from faceloom.curation.analysis.store.tables import SEGMENTS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.selection import WindowSelection

@@ -76,7 +76,7 @@ def find_changed(
     old_checksums = curated["checksum"].filter(must_read)
     # Decide where the separate audio files are compared too. The new checksum must include one, because deleting an
     # audio file is no change. If the old checksum includes none, the audio counts as added only if the source is in the
-    # last listing, because older datasets have no checksum for audio that they did not use. A duplicate's audio is not
+    # last listing, because a ledger need not have a checksum for unused audio. A duplicate's audio is not
     # compared, because its old checksum may be that of its original.
     compares_audio = _has_audio(new_checksums) & (_has_audio(old_checksums) | was_seen[must_read])
     compares_audio &= to_numpy_mask(curated["duplicate_of"].is_null())[must_read]

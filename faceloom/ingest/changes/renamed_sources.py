@@ -28,7 +28,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, with_ids, write_batches
-from faceloom.curation.manifest.former_names import respell_paths
+from faceloom.curation.manifest.migrations.former_names import respell_paths
 from faceloom.curation.manifest.survey import UNKNOWN
 from faceloom.curation.pipeline.aliases import find_aliases
 from faceloom.curation.pipeline.contents import SourceChecksumReader
@@ -299,8 +299,8 @@ def find_taken_down_files(
 
     Args:
         known: For each dataset, its curated sources and its ``sources.parquet``. The last dataset's ``sources.parquet``
-            must record the takedowns of all the datasets. Its column ``taken_down`` provides the checksums that the
-            receipts of earlier releases lack.
+            must record the takedowns of all the datasets. Its column ``taken_down`` provides the checksums where a
+            receipt has none.
     """
     taken_down_sources = known[-1][1].filter(pc.field("taken_down").is_valid())
     taken_down = TakedownKeys.of(receipts)

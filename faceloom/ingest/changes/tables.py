@@ -17,11 +17,11 @@ from faceloom.curation.blame import are_defects
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.manifest.stamps import STAMP_DTYPE, read_stamps
 from faceloom.curation.planning.revisions import RevisionIndex, iter_current_rows
-from faceloom.shards.dataset import RECORD_NAME, Revision
+from faceloom.ingest.changes.migrations import complete_checksums
+from faceloom.shards.dataset import Revision
 from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, hash_texts
-from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 
 SOURCE_NAME_COLUMNS = ["dataset", "source_key"]
 """The columns that together identify a source."""
@@ -106,17 +106,7 @@ def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Tab
     """
     rows = _read_entry_rows(dataset, revisions)
     has_failed = to_numpy_mask(pc.equal(rows["outcome"], "failed"))
-    checksums = rows["file_checksum"]
-
-    # Older ledgers have no checksums, so take them from the analysis that was stored with each block, whose column
-    # ``source`` is the checksum. Duplicates and failed entries are not expected to have one.
-    lacks_checksum = to_numpy_mask(checksums.is_null()) & to_numpy_mask(rows["duplicate_of"].is_null())
-    lacks_checksum &= to_numpy_mask(pc.not_equal(rows["outcome"], "failed"))
-    if lacks_checksum.any() and (dataset / RECORD_NAME).exists():
-        stored_checksums = read_stored_checksums(dataset, rows["part"].filter(lacks_checksum).unique().to_pylist())
-        checksums = pc.coalesce(
-            checksums, stored_checksums["source"].take(pc.index_in(rows["clip_id"], stored_checksums["clip_id"]))
-        )
+    checksums, lacks_checksum = complete_checksums(dataset, rows)
 
     # Summarise the rows of each source. More than one video checksum or path means that it changed or moved meanwhile.
     # The maximum of the checksums merely picks one that is not null.

@@ -241,8 +241,8 @@ def _split_rows_by_video(rows: Iterable[Row], layout: ColumnLayout) -> Iterator[
 def _list_label_headings(layout: ColumnLayout, headings: Sequence[str], used_columns: Mapping[str, str]) -> list[str]:
     """Return the headings that become labels, which are those that are not in ``used_columns``.
 
-    The columns of a box also remain labels, as in earlier releases, because queries may ask for them. But a table with
-    a column of stored labels is a saved manifest. Its ``audio_path`` is left out, and so is ``box`` if boxes are read.
+    The columns of a box also remain labels, because queries may ask for them. But a table with a column of stored
+    labels is a saved manifest. Its ``audio_path`` is left out, and so is ``box`` if boxes are read.
     """
     excluded_headings = set(used_columns)
     if "labels" in layout.named:

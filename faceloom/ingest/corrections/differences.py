@@ -303,7 +303,7 @@ def _match_spans(
 
     The ids of the same footage can differ in three cases. An absent file is listed whole, whereas the ledger has its
     segments. A takedown has touched the row's video, which ``taken_down.may_show`` tests. Or the row lacks the entry's
-    box, because earlier releases stored boxes as labels.
+    box, see ``curation/manifest/migrations/unboxed.py``.
     """
     if not len(rows):
         return

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from faceloom.curation.character.config import ContinuityConfig
 from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, break_ratios, find_large_movements
-from faceloom.curation.character.leap_marks import shots_differ
+from faceloom.curation.character.migrations import shots_differ
 
 DEFAULT = ContinuityConfig()
 CHOICES = {

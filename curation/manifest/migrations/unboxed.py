@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, Manifest, make_ids
-from faceloom.shards.side_tables.receipts import TakedownKeys
 
 
 def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
@@ -58,12 +57,6 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
     ]
 
 
-def is_video_taken_down(clip: Clip, taken_down: TakedownKeys) -> bool:
-    """Return whether a takedown covers a manifest entry, either with its box or without it."""
-    if not taken_down:
-        return False
-
-    # ``has`` looks up both ``clip_id`` and ``of_clip`` among the ids that were taken down, so the id without the box is
-    # passed as the latter. The entry's other fields let it match by source, person or licence too.
-    unboxed_id = None if clip.box is None else replace(clip, box=None).clip_id
-    return taken_down.has({"clip_id": clip.clip_id, "of_clip": unboxed_id, **vars(clip)})
+def make_unboxed_id(clip: Clip) -> str | None:
+    """Return the id that an earlier release gave to an entry with a box, or None if the entry has no box."""
+    return None if clip.box is None else replace(clip, box=None).clip_id

@@ -9,9 +9,7 @@ from pathlib import Path
 
 from faceloom import __version__
 from faceloom.curation.character.recognition import NETWORKS
-from faceloom.curation.config import (
-    CurationConfig,
-)
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.fingerprints import compute_fingerprints, compute_run_fingerprint
 from faceloom.curation.stored_settings import (
     as_former_curate,
@@ -24,10 +22,7 @@ from faceloom.curation.stored_settings import (
     store_config,
     store_run,
 )
-from faceloom.shards.dataset import (
-    DatasetRecord,
-    LaterRun,
-)
+from faceloom.shards.dataset import DatasetRecord, LaterRun
 from faceloom.shards.decisions.places import list_committed_blocks
 from faceloom.shards.format.block_runs import BlockRuns
 

@@ -28,7 +28,7 @@ from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.manifest.folders.archives import find_archive_root, unpack_path
 from faceloom.curation.manifest.folders.names import is_hidden, normalise_nfc
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, use_listing_cache
-from faceloom.curation.manifest.unboxed import is_video_taken_down
+from faceloom.curation.manifest.taken_down import is_video_taken_down
 from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.archives.code_pages import CODE_PAGES, spell_name
 from faceloom.storage.archives.index import read_index
