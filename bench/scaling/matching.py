@@ -39,7 +39,7 @@ def make_keys(kind: str) -> list[str]:
 def serve() -> None:
     """For each kind of name on the standard input, print the CPU seconds of matching and the number of matched rows."""
     if Path("faceloom/ingest/joins").is_dir():
-        modules = "faceloom.ingest.joins.entries", "faceloom.ingest.joins.matching"
+        modules = "faceloom.ingest.joins.entries", "faceloom.features.joins.matching"
     else:  # Release 0.7.0 has other module names.
         modules = "faceloom.managing._table_rows.entries", "faceloom.managing._matching"
     entries_module, matching_module = map(importlib.import_module, modules)

@@ -15,16 +15,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.host.messages.commands import format_command
-from faceloom.ingest.joins.context import ContextColumns
-from faceloom.ingest.joins.entries import UserTableRow
-from faceloom.ingest.joins.matching import (
+from faceloom.features.joins.context import ContextColumns
+from faceloom.features.joins.matching import (
     describe_unmatched_rows,
     format_row_count,
     list_ledger_columns,
     match_rows,
     refuse_foreign_datasets,
 )
+from faceloom.host.messages.commands import format_command
+from faceloom.ingest.joins.entries import UserTableRow
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord

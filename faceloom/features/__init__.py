@@ -2,7 +2,7 @@
 
 Start with ``api.py``. ``layers/`` adds optical flow and face tokens, ``arrays/`` a user's own arrays, ``columns/``
 columns of the table of samples, and ``search/`` vectors for searching. All of them run as ``shards/derivation/``
-describes.
+describes. ``joins/`` matches the rows of a user's table to the samples.
 
 A *layer* is a group of sample fields with its own tars, one for each *block* (a numbered group of manifest entries).
 The *base* is the dataset without its added layers. A *measure* computes values for each sample, and its *limits* are

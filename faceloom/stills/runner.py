@@ -21,9 +21,7 @@ import pyarrow as pa
 from PIL import Image
 
 from faceloom.curation.analysis.embeddings import normalise_box
-from faceloom.curation.overlays.loops import choose_loop_times, find_loops
 from faceloom.curation.pipeline.curated_source import COLUMNS, CuratedSource, SourceFinder, SourceOpener
-from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -41,6 +39,8 @@ from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.stills.checks import StillChecker, Unfit, check_face, crop_unfit_photo
 from faceloom.stills.cropping import FRAMINGS
 from faceloom.stills.frames import PeopleTableRow, StillCandidate, StillCandidateFinder
+from faceloom.stills.loops import choose_loop_times, find_loops
+from faceloom.stills.source_frames import read_source_frames
 from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from faceloom.storage.transfers import current
 from faceloom.storage.whole_files import make_folder, map_blocks, read_bytes, remove_files, write_atomic

@@ -6,8 +6,9 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
+from faceloom.curation.audio.stored_transcripts import read_transcripts
 from faceloom.curation.audio.transcript import TimedWord, Transcript
-from faceloom.exports.prompts.words import build_prompt, read_transcripts
+from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 

@@ -18,7 +18,7 @@ from faceloom.exports.targets.control import CONTROLS, add_control_videos
 from faceloom.exports.targets.target import TEXTS
 from faceloom.exports.tars.contents import ShardSlot
 from faceloom.exports.tars.samples import _apply_slot_labels, list_fields
-from faceloom.ingest.joins.matching import match_rows
+from faceloom.features.joins.matching import match_rows
 from faceloom.storage.location import location
 from tests.curation.manifest.footage_trees import MP4, write
 from tests.exports.writing import write_lists

@@ -12,11 +12,11 @@ from faceloom.config import load
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.overlays.loops import choose_loop_times, find_loops
 from faceloom.landmarks.landmarker import Box
 from faceloom.stills.checks import StillChecker, Unfit, check_face
 from faceloom.stills.cropping import choose_clear_region, choose_crop
 from faceloom.stills.frames import StillCandidate
+from faceloom.stills.loops import choose_loop_times, find_loops
 from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from tests import fetched
 from tests.lean import lean

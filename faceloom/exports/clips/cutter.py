@@ -48,7 +48,6 @@ from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_or
 from faceloom.exports.references.extractor import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.targets.frames import Lengths, parse_frames
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.targets.target import ClipPart, Target, count_extra_frames, has_skeleton
 from faceloom.exports.timeline import (
     UnfitError,
@@ -59,6 +58,7 @@ from faceloom.exports.timeline import (
 )
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH, get_audio_start_s
 from faceloom.storage.location import location

@@ -20,8 +20,8 @@ from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequ
 from faceloom.exports.clips.takes import Cut, KeptSample
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.timeline import UnfitError
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import get_audio_start_s
 from faceloom.storage.whole_files import map_blocks

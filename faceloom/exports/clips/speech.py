@@ -7,12 +7,12 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from faceloom.curation.audio.other_voices import find_other_voices
+from faceloom.curation.audio.stored_transcripts import read_transcripts
 from faceloom.curation.audio.transcript import Transcript
-from faceloom.exports.prompts.words import read_transcripts
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.targets.target import Target
 from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.index import DamageError, explain_damage, read_field, read_index
 from faceloom.shards.schema import decode_field, get_audio_start_s
 

@@ -303,8 +303,8 @@ def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any],
 def _continue_record(record: MeasureRecord, stored_record: MeasureRecord) -> MeasureRecord:
     """Return ``record`` as it is stored when its values are added to those of ``stored_record``.
 
-    A declaration has constants that mark the version of an algorithm. Those that the stored record predates are left
-    out, so that the fingerprints still match, and the older values are not passed off as those of the new algorithm.
+    A declaration has constants that mark the version of an algorithm. Those that the stored record lacks are left
+    out, so that the fingerprints still match, and its values are not passed off as those of the current algorithm.
     """
     if record.declaration is None or stored_record.declaration is None:
         return record

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
-from faceloom.ingest.joins.context import ContextColumns
+from faceloom.features.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import UserTableRow
 from faceloom.ingest.names import strip_name
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES

@@ -26,15 +26,15 @@ from faceloom.features.columns.cells import MANGLED_ID_MESSAGE, is_mangled_id, p
 from faceloom.features.columns.hidden_names import refuse_videos_in_labels, refuse_videos_in_unknown_names
 from faceloom.features.columns.names import find_taken_columns, to_column_name
 from faceloom.features.columns.rows import make_no_header_error, read_entries, split_off_labels
-from faceloom.ingest.joins.entries import UnmatchedRow, UserTableRow
-from faceloom.ingest.joins.lookup import parse_clip_id
-from faceloom.ingest.joins.matching import (
+from faceloom.features.joins.matching import (
     RowMatcher,
     RowMatches,
     describe_unmatched_rows,
     list_ledger_columns,
     refuse_foreign_datasets,
 )
+from faceloom.ingest.joins.entries import UnmatchedRow, UserTableRow
+from faceloom.ingest.joins.lookup import parse_clip_id
 from faceloom.runtime.failures import make_write_error
 from faceloom.shards.contents.ledger_table import concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, ledger_path

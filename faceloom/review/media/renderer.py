@@ -17,11 +17,11 @@ from faceloom.audit.sources import format_error_note
 from faceloom.errors import UserError
 from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.record import read_record
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.review.media import sound as media_sound
 from faceloom.review.media.jobs import MAX_STRETCH_VIDEO_S, MediaFile, MediaRequest, OverlaySignal
 from faceloom.review.media.lookup import SAMPLE_FILE, MediaLookup
 from faceloom.review.media.signals import overlay_signal
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.index import DamageError
 from faceloom.video.containers import find_video_stream, open_footage
 from faceloom.video.errors import VideoError

@@ -22,11 +22,11 @@ from faceloom.curation.flow.config import STRIDE
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.record import read_record
 from faceloom.exports.reframing import ExportCrops
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, WIDTH, decode_field
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import probe

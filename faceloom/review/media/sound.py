@@ -21,10 +21,10 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.record import read_record
-from faceloom.exports.targets.shapes import long_enough
 from faceloom.exports.timeline import UnfitError, shown_frames
 from faceloom.review.media.lookup import MediaLookup
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.longer_span import long_enough
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import get_audio_start_s
 from faceloom.video.audio.voice_reader import list_voice_sources, read_voice_audio

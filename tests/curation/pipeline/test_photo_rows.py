@@ -19,12 +19,12 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.curation.pipeline.curated_source import CuratedSource, SourceOpener
-from faceloom.curation.pipeline.pictures import read_source_frames
 from faceloom.people import matching
 from faceloom.people.clustering.evidence import collect_identity_evidence
 from faceloom.people.face_tracks import read_face_tracks
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.stills.source_frames import read_source_frames
 from faceloom.storage.location import location
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.photo_file import probe_photo

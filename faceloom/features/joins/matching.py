@@ -25,12 +25,12 @@ from faceloom.array_types import Ints
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.texts import read_texts
 from faceloom.errors import UserError
+from faceloom.features.joins.context import ContextColumns
+from faceloom.features.joins.spans import SPAN_COLUMNS, LedgerSpans, Spans, find_overlaps, read_ledger_spans
 from faceloom.host.messages.plural import pluralize
-from faceloom.ingest.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.labels import fold_label
 from faceloom.ingest.joins.lookup import EntryMatch, LedgerLookup, MatchLevel
-from faceloom.ingest.joins.spans import SPAN_COLUMNS, LedgerSpans, Spans, find_overlaps, read_ledger_spans
 from faceloom.tables.tables import BadCell
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
