@@ -68,7 +68,7 @@ class LedgerPlace:
             return False
         table = LedgerTable(self.root, None if self.block is None else [self.block])
         row = table.find([self.clip], ["width_px", "height_px"]).get(self.clip, {})
-        return bool(row.get("width_px")) and probed.was_read_uncropped(row["width_px"], row["height_px"])
+        return bool(row.get("width_px")) and _was_read_uncropped(probed, row["width_px"], row["height_px"])
 
 
 @lru_cache(maxsize=256)
@@ -80,4 +80,12 @@ def _read_checksums(root: Path, block: int) -> dict[str, str]:
 def was_analysed_uncropped(segments: pa.Table, probed: Probe) -> bool:
     """Return whether the table of segments in a stored analysis has the size of the file without its stored crop."""
     sizes = zip(segments["width"].to_pylist(), segments["height"].to_pylist(), strict=True)
-    return any(probed.was_read_uncropped(width, height) for width, height in sizes)
+    return any(_was_read_uncropped(probed, width, height) for width, height in sizes)
+
+
+def _was_read_uncropped(probed: Probe, width: float, height: float) -> bool:
+    """Return whether a dataset that stored this frame size read the file without its container's crop.
+
+    That is assumed if the file has a crop, and none of its cropped frames has this size.
+    """
+    return probed.crop is not None and (width, height) not in {(span.width, span.height) for span in probed.parts}
