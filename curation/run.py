@@ -79,7 +79,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_folder, remove_temporaries
 
 if TYPE_CHECKING:
-    from faceloom.exports.clips.precutter import Precutter
+    from faceloom.curation.execution.precutting import PrecutHook
 
 _MAX_WINDOWS_WITHOUT_STREAM = 16
 """The largest ``window.most`` for which a face worker returns one Ray object per possible sample, and not a stream."""
@@ -106,7 +106,7 @@ class Runner:
         report: Callable[[Progress], None],
         earlier: ReusableAnalysis | None = None,
         captioning: BlockCaptioning | None = None,
-        precutter: "Precutter | None" = None,
+        precutter: "PrecutHook | None" = None,
     ) -> None:
         self.plan = plan
         self.reused = ReuseTally()

@@ -51,7 +51,8 @@ _OFF_CENTRE = 0.3  # in the same
 def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder: Path) -> Table:
     """The verdicts on the marked videos, which are written to ``folder``, with the search and without it."""
     configs = {
-        name: BuildRecipe("musubi", 33, overrides=[*_SETTINGS, *more]).make_config() for name, more in _SEARCHES.items()
+        name: BuildRecipe("musubi", {"frames": 33}, overrides=[*_SETTINGS, *more]).make_config()
+        for name, more in _SEARCHES.items()
     }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["search"])
 

@@ -36,6 +36,7 @@ from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block,
 from faceloom.builder import runner as runner_module
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
+from faceloom.builder.result import StillsSummary
 from faceloom.builder.runner import BuildRunner, _update_stills
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
@@ -53,7 +54,6 @@ from faceloom.shards.decisions import decisions, places
 from faceloom.shards.side_tables import people
 from faceloom.stills import runner as stills
 from faceloom.stills.needs import StillsPlanner
-from faceloom.stills.request import StillsSummary
 from tests.clusters import add_node
 from tests.ray_calls import counting_calls
 
@@ -77,7 +77,7 @@ def main() -> None:
     given = parser.parse_args()
     request = BuildRequest(given.folder / "talks", given.folder / "out", overrides=_SETTINGS, stills=given.stills)
     if given.target:
-        request = replace(request, target=given.target, frames=49, size="256x256")
+        request = replace(request, target=given.target, export_arguments={"frames": 49, "size": "256x256"})
     if given.block_videos:
         request = replace(request, overrides=[*_SETTINGS, f"run.block_clips={given.block_videos}"])
         block_planning.count_block_segments = lambda *_, **__: given.block_videos

@@ -10,10 +10,11 @@ from faceloom.builder.forecast.footage import FootageSize
 from faceloom.builder.forecast.machines import find_slowest_gpu, parse_machine_spec
 from faceloom.builder.forecast.measured import MEASURED_COSTS
 from faceloom.builder.forecast.pace import estimate_wall_time
-from faceloom.builder.forecast.work import PIXELS_PER_S_720P, add_export_work, estimate_curation_work
+from faceloom.builder.forecast.work import PIXELS_PER_S_720P, estimate_curation_work
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.preflight import pool_sizes
-from faceloom.exports.registry import target_of
+from faceloom.exports.building.export import BuildExport
+from faceloom.exports.building.forecast import add_export_work
 
 SAMPLES_PER_VIDEO = 3
 _SIZES = (10_000, 16), (100_000, 128)
@@ -68,9 +69,7 @@ def _project_time(request: BuildRequest, hours: int, nodes: int) -> Generator[st
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in hardware.nodes[0]}, config)
     work = estimate_curation_work(footage, config, find_slowest_gpu(hardware), MEASURED_COSTS)
     if request.target:
-        work = add_export_work(
-            work, target_of(request.target, None), request.make_export_options(config), MEASURED_COSTS
-        )
+        work = add_export_work(work, BuildExport(request, config).clips, MEASURED_COSTS)
     fetched = footage.seconds * PIXELS_PER_S_720P * overhead.SOURCE_BYTES_PER_PIXEL
     counts = files, files, files, work.samples, overhead.estimate_num_blocks(hours, tokens=not request.target)
     more = {"remote_out": True, "prompts_s": work.closing_s, "clips": work.clips, "is_precut": True}

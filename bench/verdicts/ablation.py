@@ -84,7 +84,7 @@ def _load_tools() -> FaceTools:
 
 @cache
 def _configure(changes: tuple[str, ...]) -> CurationConfig:
-    return BuildRecipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).make_config()
+    return BuildRecipe("musubi", {"frames": "auto"}, overrides=("run.face.kept_mib=6000", *changes)).make_config()
 
 
 @contextmanager

@@ -60,7 +60,7 @@ from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 if TYPE_CHECKING:
-    from faceloom.exports.clips.precutter import Precutter
+    from faceloom.curation.execution.precutting import PrecutHook
 
 
 class FaceWork:
@@ -83,7 +83,7 @@ class FaceWork:
     _clip: Clip
     """The video that is being processed."""
     _earlier: ReusableAnalysis | None = None
-    _precutter: "Precutter | None" = None
+    _precutter: "PrecutHook | None" = None
     _finisher: "FlowWork | None" = None
     """Finishes drafts in a run without a flow pool. Ray then gets finished samples in place of drafts."""
     _analysis: VideoTables | None = None
@@ -94,7 +94,7 @@ class FaceWork:
         config: CurationConfig,
         earlier: ReusableAnalysis | None = None,
         mailbox: Any = None,
-        precutter: "Precutter | None" = None,
+        precutter: "PrecutHook | None" = None,
         make_finisher: "Callable[[], FlowWork] | None" = None,
     ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.

@@ -3,7 +3,8 @@
 The public interface is :func:`faceloom.build`. The order of the steps is in ``runner.py``.
 
 ``sources/`` lists the footage, ``steps/`` has the steps, and ``summary/`` reports the result. ``forecast/`` implements
-``--plan``, ``person/`` implements ``--person``, and ``overview/`` prepares the tables for ``faceloom review``.
+``--plan``, ``person/`` implements ``--person``, and ``overview/`` prepares the tables for ``faceloom review``. What
+``--for`` adds is in ``faceloom/exports/building/``, which this package reaches through :mod:`faceloom.add_ons`.
 
 A build's folder holds a manifest, a dataset and, with ``--for``, an export of clips for a trainer, which is the
 *target*. An *entry* is a row of the manifest (a ``Clip``): a video, or a *segment* of a long one. Entries are curated

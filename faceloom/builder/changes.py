@@ -12,10 +12,11 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import count, filterfalse, islice, takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from faceloom import add_ons
 from faceloom.builder.outputs import BuildOutputs
-from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
+from faceloom.builder.recipe import BuildRecipe, select_passed
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, attach_measures, own_measures
 from faceloom.curation.measure.loading.own import DeclaredMeasure
@@ -23,15 +24,7 @@ from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
-from faceloom.exports.record import HOLD_OUT_OPTION, read_record
-from faceloom.exports.registry import target_of
-from faceloom.exports.targets.control import parse_control
-from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths, format_frames_option
-from faceloom.exports.targets.shapes import resolve_lengths
-from faceloom.exports.targets.sizes import format_sizes
-from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import format_command
-from faceloom.shards.format.build_folder import EXPORT_FOLDER, EXPORT_RECORD_NAME
 from faceloom.storage.urls import is_remote
 from faceloom.text.settings_yaml import load_yaml
 
@@ -70,28 +63,14 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     recipe = BuildRecipe()
 
     # Only a build for a trainer has a clip duration. The trainer and its options are saved in the export's record, not
-    # in the settings. `target.uses_audio` says that the model trains on audio: its build lacks the speaker limits if
-    # --other-voices was passed.
+    # in the settings.
     if config.export.seconds:
         if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
             raise UserError(
                 f"{dataset} was built for another trainer, but its export does not exist yet; run the same `faceloom "
                 "build` command again to finish it"
             )
-        record = read_record(export_folder)
-        target = target_of(record.trainer, record.fps)
-        default_config = BuildRecipe(record.trainer).make_config()
-        speaker_limits = config.measures.get("speaker", {})
-        recipe = BuildRecipe(
-            record.trainer,
-            _abbreviate_lengths(record.lengths, target),
-            None if config.export.sizes == default_config.export.sizes else format_sizes(config.export.sizes),
-            None if config.export.framing == default_config.export.framing else config.export.framing,
-            other_voices=target.uses_audio and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
-            fps=record.fps,
-            control=record.control or None,
-            silent_share=record.silent_share,
-        )
+        recipe = add_ons.ExportFolder(dataset, export_folder).recover_recipe(config)
 
     # Whatever differs from the settings of this recipe becomes an override. The user's own measures have no defaults to
     # compare with.
@@ -159,6 +138,8 @@ def recover_requested_recipe(request: "BuildRequest", config: CurationConfig) ->
         config: The build's settings.
     """
     recipe = override_recipe(recover_recipe(request.dataset, config), overrides=request.overrides)
+    if recipe.target is not None and (pairs := request.export_arguments.get("pairs")):  # No record has this path.
+        recipe = recipe.with_export_arguments(pairs=pairs)
 
     # A recovered recipe has only placeholders for the user's own measures, so this run's measures are preferred.
     return replace(recipe, measures=request.measures or recipe.measures)
@@ -180,12 +161,7 @@ def restore_requested_config(recipe: BuildRecipe, request: "BuildRequest") -> Bu
 
 
 def override_recipe(
-    recipe: BuildRecipe,
-    target: str | None = None,
-    frames: Frames | None = None,
-    size: str | None = None,
-    framing: str | None = None,
-    overrides: Sequence[str] = (),
+    recipe: BuildRecipe, target: str | None = None, overrides: Sequence[str] = (), **export_arguments: Any
 ) -> BuildRecipe:
     """Return a copy of ``recipe`` in which the passed options replace its own.
 
@@ -195,9 +171,11 @@ def override_recipe(
     # A target that is None, or the same as before, resets nothing.
     if target not in (None, recipe.target):
         unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
-        kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
-        recipe = BuildRecipe(
-            target, framing=recipe.framing, config=recipe.config, overrides=kept_overrides, measures=recipe.measures
+        recipe = replace(
+            recipe,
+            target=target,
+            export_arguments=select_passed(framing=recipe.export_arguments.get("framing")),
+            overrides=[override for override in recipe.overrides if not override.startswith(unused_prefixes)],
         )
     replaced_keys = {override.partition("=")[0].strip() for override in overrides}
     # A new setting of a measure also replaces `measures.NAME=false`, which turns the measure on again.
@@ -205,10 +183,7 @@ def override_recipe(
     earlier_overrides = [
         override for override in recipe.overrides if override.partition("=")[0].strip() not in replaced_keys
     ]
-    recipe = replace(
-        recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
-    )
-    return replace(recipe, overrides=[*earlier_overrides, *overrides])
+    return replace(recipe.with_export_arguments(**export_arguments), overrides=[*earlier_overrides, *overrides])
 
 
 def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
@@ -275,20 +250,8 @@ def format_rebuild_command(
     manifests = list(takewhile(lambda word: not word.startswith("-"), extra_arguments))
     extra_arguments = extra_arguments[len(manifests) :]
     arguments = ["build", footage, *manifests, "--out", out, "--reuse", build]
-    frames = format_frames_option(recipe.frames) if recipe.frames else None
-    options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
-    control = ",".join(parse_control(recipe.control)) or None
-    export_options = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
-    for option, value in {**options, **export_options, "--config": recipe.config}.items():
-        arguments += [] if value is None else [option, str(value)]
-
-    # A `paired` model learns from pairs of videos, and needs the file that lists them. The user must replace this
-    # placeholder, and also `PHOTO` below.
-    if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in extra_arguments:
-        arguments += ["--pairs", "FILE"]
-    arguments += ["--other-voices"] * recipe.other_voices
-    if recipe.target is not None and HOLD_OUT_OPTION not in extra_arguments:
-        arguments += _list_saved_hold_out(build / EXPORT_FOLDER)
+    arguments += trainer.format_arguments(build) if (trainer := recipe.trainer) else []
+    arguments += [] if recipe.config is None else ["--config", recipe.config]
     arguments += [
         word
         for measure in recipe.measures
@@ -310,29 +273,16 @@ def format_rebuild_command(
     )
 
 
-def list_rebuild_options(request: "BuildRequest", recipe: BuildRecipe) -> list[str]:
-    """Return the command-line arguments of ``request`` that a rebuild neither gets from ``recipe`` nor inherits.
+def list_rebuild_options(request: "BuildRequest") -> list[str]:
+    """Return the command-line arguments of ``request`` that a rebuild neither gets from a recipe nor inherits.
 
     Any additional manifests come first.
     """
     arguments = [f"./{path}" if str(path).startswith("-") else str(path) for path in request.more_footage]
     arguments += [word for column in request.columns for word in ("--column", column)]
-    options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
-    options["--captioner"] = request.captioner
+    options = {"--limit": request.limit, "--address": request.address, "--captioner": request.captioner}
     arguments += [word for option, value in options.items() if value for word in (option, str(value))]
-    arguments += [word for person in request.person for word in ("--person", str(person))]
-    if recipe.target is None:
-        return arguments
-
-    # A repeated command need not pass the options that the export has saved.
-    fraction = request.hold_out_people
-    arguments += _list_saved_hold_out(request.export) if fraction is None else [HOLD_OUT_OPTION, str(fraction)]
-    record = read_record(request.export) if (request.export / EXPORT_RECORD_NAME).exists() else None
-    if record is not None and record.trainer != recipe.target:
-        record = None
-    selection = request.selection or (record and record.selection)
-    arguments += str(selection).split() if selection else []
-    return arguments + ["--voice-references"] * (request.voice_references or bool(record and record.voice_references))
+    return arguments + [word for person in request.person for word in ("--person", str(person))]
 
 
 def suggest_rebuild_command(request: "BuildRequest", config: CurationConfig) -> str:
@@ -367,29 +317,21 @@ def suggest_rebuild_command(request: "BuildRequest", config: CurationConfig) -> 
                 if not override.startswith(implied_prefixes)
             )
             stored_recipe = replace(stored_recipe, overrides=list(needed_overrides))
-        stored_recipe = override_recipe(stored_recipe, requested_recipe.target, overrides=requested_recipe.overrides)
 
-        # The options that the request passes explicitly, which differ from the defaults of the class, win over the
-        # recovered ones.
-        options = {name: value for name, value in vars(requested_recipe).items() if value != getattr(BuildRecipe, name)}
-        options["overrides"] = stored_recipe.overrides
-        recipe = replace(stored_recipe, **options)
+        # The options that the request passes win over the recovered ones.
+        stored_recipe = override_recipe(
+            stored_recipe, requested_recipe.target, requested_recipe.overrides, **requested_recipe.export_arguments
+        )
+        recipe = replace(
+            stored_recipe, config=requested_recipe.config, measures=requested_recipe.measures or stored_recipe.measures
+        )
     saved_options = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
     saved_arguments = [
         word for option, value in saved_options.items() if value is not None for word in (option, str(value))
     ]
     return format_rebuild_command(
-        request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *saved_arguments]
+        request.footage, request.out, recipe, [*list_rebuild_options(request), *saved_arguments]
     )
-
-
-def _list_saved_hold_out(export: Path) -> list[str]:
-    """Return ``--hold-out-people`` with the value that an export has saved, or nothing if it has none or does not exist.
-
-    A rebuild keeps this option even for another trainer, which would otherwise train on the held-out people.
-    """
-    fraction = read_record(export).hold_out_people if (export / EXPORT_RECORD_NAME).exists() else None
-    return [HOLD_OUT_OPTION, str(fraction)] if fraction else []
 
 
 def _choose_folder(build: Path, number: int) -> Path:
@@ -403,15 +345,6 @@ def _choose_folder(build: Path, number: int) -> Path:
     named_build = build.resolve() if build.name in ("", "..") and not is_remote(build) else build
     folders = (named_build.parent / f"{named_build.name or 'build'}-{suffix}" for suffix in count(2))
     return next(islice(filterfalse(is_taken, folders), number, None))
-
-
-def _abbreviate_lengths(lengths: Lengths, target: Target) -> Frames | None:
-    """Return the shortest value of ``--frames`` that gives ``lengths``, or None if they are the target's default."""
-    if target.are_takes(lengths):
-        return None if target.default_frames == TAKE else TAKE
-    if len(lengths) > 1:
-        return AUTO if lengths == resolve_lengths(target, AUTO) else lengths
-    return None if lengths[0] == target.default_frames else lengths[0]
 
 
 def _format_override_value(value: object) -> str:

@@ -15,11 +15,11 @@ from faceloom.curation.accounting.words import format_time_percent, label_outcom
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.pools import PoolSizes
-from faceloom.exports.storage import get_trainer_path
 from faceloom.host.messages.advice import format_next, format_see
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
+from faceloom.shards.format.build_folder import EXPORT_FOLDER
 from faceloom.splits.next_steps import advise_on_preparing
 from faceloom.storage.urls import is_remote
 
@@ -189,7 +189,7 @@ def advise_on_next_step(
     if target is not None and result.export is not None:
         if not is_remote(result.export):
             return [format_next(format_command("export-clips", result.export, "--for", target, "--check"))]
-        command = format_command("export-clips", get_trainer_path(result.export), "--for", target, "--check")
+        command = format_command("export-clips", EXPORT_FOLDER, "--for", target, "--check")
         return [format_next(f"{command}    # after downloading the export")]
 
     # Without a target, the dataset is for Faceloom's own training.

@@ -3,17 +3,13 @@
 The job's file keeps a second command out, shows the progress, and stays behind if the command does not finish.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
-from faceloom.runtime.jobs.lease_file import observe_lease
-from faceloom.runtime.jobs.state import job_path
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
-from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
+from faceloom.shards.dataset import NEXT_RECORD_NAME
 from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
-from faceloom.shards.format.unfinished import BUILD_JOB_NAME, BuildJob, refuse_unfinished_build
+from faceloom.shards.format.unfinished import BUILD_JOB_NAME, BuildJob
 from faceloom.shards.side_tables.captions import PROGRESS_FOLDER
 
 
@@ -36,29 +32,3 @@ def make_build_job(dataset: Path, export: Path, doing: str = BUILD_JOB_NAME) -> 
         STILLS_NAME,
     ]
     return BuildJob(dataset, doing, [*(dataset / name for name in watched_names), export / EXPORT_RECORD_NAME])
-
-
-@contextmanager
-def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
-    """Run the ``with`` block as the job of a review's update.
-
-    If a build was left unfinished, its job file stays as it is, because an update does not take all of a build's steps.
-
-    Raises:
-        UserError: If a build is running, or was stopped before it had decided which samples are used.
-    """
-    # Read the job file, if there is one. `at_work` says whether its process still runs, `holder.doing` names its
-    # command, and `holder.ended` says how that ended.
-    last_job = observe_lease(job_path(dataset, BUILD_JOB_NAME))
-    if (
-        last_job
-        and not last_job.at_work
-        and last_job.holder.doing == BUILD_JOB_NAME
-        and last_job.holder.ended != "complete"
-    ):
-        refuse_unfinished_build(dataset, DatasetRecord.load(dataset).checksum)
-        yield
-        return
-    with make_build_job(dataset, export, "review") as job:
-        job.update_state(step="updating the export")
-        yield

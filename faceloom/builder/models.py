@@ -10,8 +10,6 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import fetch_large_models, weights
-from faceloom.exports.clips.cutter import list_cutter_models
-from faceloom.exports.registry import target_of
 
 
 @dataclass(frozen=True)
@@ -33,7 +31,7 @@ class BuildModels:
         # CPUs.
         configs = [recipe.make_config(), recipe.make_config(ClusterHardware([]))]
         # Crops that are chosen again for an export need no other models than those of curation.
-        export_models = {} if recipe.target is None else list_cutter_models(target_of(recipe.target, None), None)
+        export_models = trainer.list_models() if (trainer := recipe.trainer) else []
         return cls(
             [*dict.fromkeys([*(name for config in configs for name in weights(config)), *export_models])], configs
         )

@@ -137,6 +137,19 @@ class ExportSummary:
     failed: int = 0
 
 
+@dataclass(frozen=True)
+class StillsSummary:
+    """The result of the step that updates the stills.
+
+    Attributes:
+        count: The number of stills that exports get.
+        lines: The summary's lines on them.
+    """
+
+    count: int = 0
+    lines: Sequence[str] = ()
+
+
 def describe_failure(result: BuildResult) -> str | None:
     """Return why the build as a whole has failed, or None if it has not.
 

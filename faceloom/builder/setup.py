@@ -16,9 +16,11 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom import add_ons
 from faceloom.audit.page.page_identity import is_audit_page
 from faceloom.builder.display import describe_chosen_settings
-from faceloom.builder.person.query import PersonQuery, inherit_export_target
+from faceloom.builder.export import open_export
+from faceloom.builder.person.query import PersonQuery
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.reuse import EarlierBuild
 from faceloom.builder.sources.combined_manifest import CorpusManifest, combine_manifests, describe_manifests
@@ -53,6 +55,7 @@ from faceloom.ingest.sidecars.corpora import advise_ingest
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.receipts import TakedownKeys
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.transfers import attempts
@@ -78,7 +81,7 @@ class BuildSetup:
     Attributes:
         request: The request, completed with the options that it inherits from earlier runs and reused builds.
         config: The settings, not yet fitted to the hardware.
-        options: The options of the export, or None without a target.
+        export: The export that the request asks for or that an earlier run has begun, or None for a plain build.
         transcripts: The step that adds transcripts after curation, if the build needs one.
         earlier_builds: The builds of ``--reuse``, each only once.
         reused_datasets: The datasets of those builds.
@@ -86,10 +89,14 @@ class BuildSetup:
     """
 
     def __init__(self, request: BuildRequest, console: Console) -> None:
-        # With --person but no --for, take the target from the existing export, so that it follows the choice. Then
-        # split off the transcript options if the build was begun without transcripts, because its curation would refuse
+        # With --person but no --for, take the target from the existing export, which would otherwise keep the people who
+        # are no longer chosen.
+        if request.person and not request.target and (request.export / EXPORT_RECORD_NAME).is_file():
+            request = add_ons.BuildExport.inherit_target(request)
+
+        # Split off the transcript options if the build was begun without transcripts, because its curation would refuse
         # them.
-        request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
+        request, self.transcripts = LateTranscripts.split_off(request)
         self.console = console
         self.printed_lines: list[str] = []
         self._corpus_manifests: list[CorpusManifest] = []
@@ -122,9 +129,10 @@ class BuildSetup:
             self.print_lines([_NOT_SMIRK_NOTE])
 
         # Check the options and the output folder now, before any work is done.
-        with self._suggest_rebuild_on_conflict():
-            self.options = request.make_export_options(self.config)
+        request.refuse_export_options()
         validate_stills_option(request, self.config)
+        with self._suggest_rebuild_on_conflict():
+            self.export = open_export(request, self.config)
         self.prompts = BuildPrompts(request, self.reused_datasets, new=self._stored_settings is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)

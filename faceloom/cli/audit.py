@@ -274,10 +274,10 @@ def what_if(
         )
     if changes_export or samples or list_analysed_blocks(dataset):
         from faceloom.audit.prediction.query import has_outdated_analysis
-        from faceloom.builder.recipe import BuildRecipe
+        from faceloom.builder.recipe import BuildRecipe, select_passed
         from faceloom.builder.summary.what_if import predict_rebuild
 
-        recipe = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
+        recipe = BuildRecipe(target, select_passed(frames=frames, size=size, framing=framing), source, overrides or ())
         rebuild = predict_rebuild(dataset, recipe, hours, limit, samples)
         if has_outdated_analysis(dataset):
             typer.echo(

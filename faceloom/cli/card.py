@@ -20,7 +20,6 @@ def card(dataset: DatasetFolder) -> None:
     """
     from faceloom.builder.outputs import BuildOutputs
     from faceloom.curation.card.card import update_card
-    from faceloom.exports.tars.card import refresh_cards
     from faceloom.shards.contents.kinds import CARD_NAME
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.format.dataset_path import find_build, find_dataset
@@ -35,5 +34,8 @@ def card(dataset: DatasetFolder) -> None:
         if not update_card(dataset):
             raise UserError(f"the dataset card (README.md) of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)
-    if (export := BuildOutputs.from_dataset(dataset).export) and refresh_cards(dataset, export):
-        typer.echo(export / CARD_NAME)
+    if export := BuildOutputs.from_dataset(dataset).export:
+        from faceloom.exports.tars.card import refresh_cards
+
+        if refresh_cards(dataset, export):
+            typer.echo(export / CARD_NAME)

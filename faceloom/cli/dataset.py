@@ -293,15 +293,18 @@ def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
 
     if not lacks_file(folder, RECORD_NAME):
         return False
-    from faceloom.exports.job import find_export_jobs
     from faceloom.runtime.jobs.state import find_unfinished_jobs, summarise_jobs
-    from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
+    from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER, EXPORT_RECORD_NAME
 
     try:
         # None means that the folder is not an export, and an empty list that it is a finished one. Any other folder
         # counts as a build only if it has unfinished jobs. For a build's export, the job of the build itself, which is
         # stored in the dataset, is shown too.
-        jobs = find_export_jobs(folder)
+        jobs = None
+        if not lacks_file(folder, EXPORT_RECORD_NAME):
+            from faceloom.exports.job import find_export_jobs
+
+            jobs = find_export_jobs(folder)
         if jobs is None:
             jobs = find_unfinished_jobs(folder / DATASET_FOLDER) or find_unfinished_jobs(folder) or None
         elif folder.name == EXPORT_FOLDER:

@@ -74,7 +74,7 @@ def review(
     if not update:
         server.serve_review(folder, port, marks or [], print_line, origin, host, spot_check)
         return
-    from faceloom.builder.steps.update import update_export
+    from faceloom.review.export_update import update_export
 
     if spot_check:
         raise UserError(

@@ -1,6 +1,6 @@
 """Export the samples of a dataset as folders of clips that other video trainers can read.
 
-Start with ``plan.py`` and ``runner.py``. The build's step is in ``faceloom/builder/steps/export.py``.
+Start with ``plan.py`` and ``runner.py``. The build's step is in ``faceloom/exports/building/step.py``.
 
 ``trainers/`` has a module for each trainer, and ``targets/`` has what they share. ``selection/`` chooses the samples,
 ``clips/`` cuts them, ``prompts/`` and ``references/`` add their texts and references, and ``tars/`` packs them.

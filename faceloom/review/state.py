@@ -25,6 +25,7 @@ from faceloom.arrow.nulls import null_where
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.errors import UserError
+from faceloom.exports.building.sample_outcomes import read_export_outcomes
 from faceloom.exports.outcomes import find_fragment
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.stills import STILLS_LIST
@@ -87,7 +88,7 @@ class ExportedClips:
     """
 
     def __init__(self, export: Path, record: ExportRecord, samples: ReviewSamples) -> None:
-        outcomes = samples.select(samples.overview.read_export_outcomes(export, record))
+        outcomes = samples.select(read_export_outcomes(samples.overview, export, record))
         self.record = record
         self.listed = to_numpy_mask(outcomes["listed"])
         self.exclusion_reasons = outcomes["unfit"].combine_chunks()

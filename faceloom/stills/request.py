@@ -1,6 +1,6 @@
-"""What a run asks of the stills, and what it reports about them. A build without stills needs no other module here."""
+"""What a run asks of the stills."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -29,16 +29,3 @@ class StillsRequest:
     def applies_to(self, dataset: Path) -> bool:
         """Return whether there are stills to update: this run asks for some, or the dataset has a table of them."""
         return self.stills is not None or has_file(dataset, STILLS_NAME)
-
-
-@dataclass(frozen=True)
-class StillsSummary:
-    """The result of :func:`update_stills`.
-
-    Attributes:
-        count: The number of stills that exports get.
-        lines: The summary's lines on them.
-    """
-
-    count: int = 0
-    lines: Sequence[str] = ()

@@ -31,6 +31,7 @@ from rich.console import Console
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
+from faceloom.builder.result import StillsSummary
 from faceloom.curation.blame import is_defect
 from faceloom.curation.pipeline.curated_source import SourceFinder
 from faceloom.fingerprint import fingerprint
@@ -59,7 +60,7 @@ from faceloom.shards.format.source_identity import format_sources
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.stills.captions import caption_stills
 from faceloom.stills.needs import MAX_STILLS, StillsPlanner, StillsShortfall
-from faceloom.stills.request import StillsRequest, StillsSummary
+from faceloom.stills.request import StillsRequest
 from faceloom.stills.runner import (
     NEAR_DUPLICATE_REASON,
     StillsJob,

@@ -6,14 +6,17 @@ backup lacks the later checksums, so the export may then reflect another *histor
 """
 
 import hashlib
+from pathlib import Path
 from typing import Self
 
 from pydantic import ConfigDict, Field
 
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
+from faceloom.shards.format.build_folder import EXPORT_FOLDER, EXPORT_RECORD_NAME
+from faceloom.shards.format.dataset_path import lacks_file
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
 
@@ -65,6 +68,13 @@ class ExportOrigin(SealedRecord):
         if self.dataset == base.checksum:
             return self
         return self.model_copy(update={"dataset": base.checksum, "dataset_id": base.id, "shards": _hash_shards(base)})
+
+
+def has_export_beside(dataset: Path) -> bool:
+    """Return whether the folder of a build has the record of an export. The build's dataset need not exist."""
+    # A link may lead to the dataset, or the build's own folder may be a link to another disk.
+    roots = [dataset] if is_remote(dataset) else [dataset, dataset.resolve()]
+    return not all(lacks_file(root.parent / EXPORT_FOLDER, EXPORT_RECORD_NAME) for root in roots)
 
 
 def _hash_shards(base: DatasetRecord) -> tuple[str, ...]:

@@ -9,7 +9,6 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.audit.prediction.records import GainEstimate
-from faceloom.builder import changes
 from faceloom.builder.changes import (
     format_rebuild_command,
     override_recipe,
@@ -31,6 +30,8 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.table import list_rules
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.exports.record import ExportRecord
+from faceloom.shards.query.selection import parse_sample_quota
 from tests.lean import load_lean
 
 CPUS = ClusterHardware([{"CPU": 2}])
@@ -73,7 +74,7 @@ def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monke
     def estimate(_, questions, *__):
         return [GainEstimate(30 if each.rules else 20, 0, 0) for each in questions]
 
-    request = BuildRequest(Path("talks"), Path("old"), target, frames=frames)
+    request = BuildRequest(Path("talks"), Path("old"), target, {"frames": frames})
     monkeypatch.setattr(advice, "recover_requested_recipe", lambda *_: request.recipe)
     monkeypatch.setattr(advice, "_estimate_gains_cached", estimate)
     lost = [SimpleNamespace(name=name, seconds=50, full_seconds=50) for name in ("yaw", "shot_too_short")]
@@ -118,14 +119,18 @@ def test_a_suggested_command_changes_one_setting_and_keeps_all_others(tmp_path, 
     assert len(recipe.overrides) <= len(overrides) + 1
 
 
-def test_a_suggested_command_keeps_the_options_that_the_export_has_saved(tmp_path, monkeypatch):
+def test_a_suggested_command_keeps_the_options_that_the_export_has_saved(tmp_path):
     request = BuildRequest(Path("talks"), tmp_path, "ltx2")
     request.export.mkdir()
-    (request.export / "export.json").touch()
-    record = SimpleNamespace(trainer="ltx2", selection="--take 1h", voice_references=True, hold_out_people=None)
-    monkeypatch.setattr(changes, "read_record", lambda _: record)
-    assert changes.list_rebuild_options(request, request.recipe) == ["--take", "1h", "--voice-references"]
-    assert changes.list_rebuild_options(request, BuildRecipe("musubi")) == []
+    saved = {"selection": parse_sample_quota(take="1h"), "voice_references": True, "hold_out_people": 0.1}
+    ExportRecord(dataset="", trainer="ltx2", frames=49, caption="a person", **saved).write(
+        request.export / "export.json"
+    )
+    same, other = (
+        format_rebuild_command("talks", tmp_path, recipe) for recipe in (request.recipe, BuildRecipe("musubi"))
+    )
+    assert same.endswith("--for ltx2 --hold-out-people 0.1 --take 1h --seed 0 --voice-references")
+    assert other.endswith("--for musubi --hold-out-people 0.1")
 
 
 def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
@@ -239,7 +244,9 @@ def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tm
     wanted = recorded(BuildRecipe(config="quick", overrides=begun + asked))
     (tmp_path / "old-2").mkdir()
     words = shlex.split(
-        suggest_rebuild_command(BuildRequest(Path("talks"), tmp_path / "old", None, config, asked), wanted)
+        suggest_rebuild_command(
+            BuildRequest(Path("talks"), tmp_path / "old", None, config=config, overrides=asked), wanted
+        )
     )
     overrides = words[words.index("--set") + 1 :: 2]
     assert (words[4], len(overrides), "quick" in words) == (str(tmp_path / "old-3"), settings, bool(config))

@@ -33,12 +33,15 @@ def test_a_build_fixes_every_offset_that_it_would_otherwise_reject(target):
 
 def test_frames_are_the_same_however_they_are_written():
     assert (
-        BuildRecipe("musubi", 49).make_config()
-        == BuildRecipe("musubi", "49").make_config()
-        == BuildRecipe("musubi", [49]).make_config()
+        BuildRecipe("musubi", {"frames": 49}).make_config()
+        == BuildRecipe("musubi", {"frames": "49"}).make_config()
+        == BuildRecipe("musubi", {"frames": [49]}).make_config()
     )
-    assert BuildRecipe("musubi", [81, 49, 81]).make_config() == BuildRecipe("musubi", "49, 81").make_config()
-    assert BuildRecipe("ltx2", "auto").make_config().export.frames == tuple(range(57, 122, 8))
+    assert (
+        BuildRecipe("musubi", {"frames": [81, 49, 81]}).make_config()
+        == BuildRecipe("musubi", {"frames": "49, 81"}).make_config()
+    )
+    assert BuildRecipe("ltx2", {"frames": "auto"}).make_config().export.frames == tuple(range(57, 122, 8))
 
 
 def test_a_given_rate_factor_is_no_constant_quantiser():
@@ -155,7 +158,8 @@ def test_what_settings_prints_makes_curate_a_build(printed):
     options = {"frames": "49,97", "size": "720p", "framing": "upper", "config": "cpu"}
     lines = printed("--for", "ltx2", "--set", "motion.max_yaw_deg=20", *(f"--{k}={v}" for k, v in options.items()))
     assert {"motion.max_yaw_deg=20.0", "export.framing=upper", "measures.speaker.max_overlap_s=0.7"} <= {*lines}
-    built = BuildRecipe("ltx2", overrides=["motion.max_yaw_deg=20"], **options).make_config(CPUS)
+    config = options.pop("config")
+    built = BuildRecipe("ltx2", options, config, ["motion.max_yaw_deg=20"]).make_config(CPUS)
     assert with_measures(load(CurationConfig, None, lines)).model_dump() == built.model_dump()
 
 

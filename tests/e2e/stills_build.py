@@ -3,7 +3,7 @@
 import numpy as np
 from PIL import Image, ImageOps
 
-from faceloom.builder.steps.update import update_export
+from faceloom.review.export_update import update_export
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.stills import resolve_still_decisions
 from faceloom.video.config import SampleVideoConfig

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from faceloom.audit.what_if import what_if_of
-from faceloom.builder.steps.update import update_export
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.run import Runner
+from faceloom.review.export_update import update_export
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions

@@ -12,7 +12,7 @@ import pytest
 import ray
 from PIL import Image
 
-from faceloom.builder.steps.update import update_export
+from faceloom.review.export_update import update_export
 from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.shards.decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span

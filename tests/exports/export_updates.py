@@ -9,8 +9,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.builder.steps import export as _exporting
 from faceloom.curation.audio.transcript import TimedWord, Transcript
+from faceloom.exports.building import step as _exporting
 from faceloom.exports.clips.cutter import ClipCutter
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions

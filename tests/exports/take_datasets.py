@@ -30,6 +30,6 @@ def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.
     meta = {"audio": "kept", "audio_moved_ms": round(-1000 * late_s), "framed": framed}
     meta["longer"] = {"pts_s": [times[first], times[last]], "framed": framed}
     dataset = dataset_of(folder, times * 1000, more=meta, start=0.5)
-    config = BuildRecipe(trainer, "take", size).make_config()
+    config = BuildRecipe(trainer, {"frames": "take", "size": size}).make_config()
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
     return dataset, times[flash] - times[first]

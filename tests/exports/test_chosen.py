@@ -1,5 +1,7 @@
 """An export with caps or --take keeps its choice through resumes, new footage and takedowns."""
 
+from dataclasses import replace
+
 import pytest
 
 from faceloom.builder.request import BuildRequest
@@ -11,6 +13,7 @@ from faceloom.exports.plan import prepare
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.selection import parse_sample_quota
 from tests.curation.ledgers import write_whole_dataset
+from tests.exports.requested_clips import request_clips
 from tests.takedown.datasets import decision, take, texts
 
 BLOCKS = [
@@ -99,15 +102,14 @@ def test_a_takedown_leaves_the_rest_chosen_and_no_id_behind(dataset):
 
 def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(dataset, tmp_path):
     def options(target="musubi", **given):
-        request = BuildRequest(tmp_path, tmp_path, target, selection=parse_sample_quota(**given))
-        return request.make_export_options(request.recipe.make_config())
+        request = BuildRequest(tmp_path, tmp_path, target, {"selection": parse_sample_quota(**given)})
+        return request_clips(request).options
 
     with pytest.raises(UserError, match=r"pass --for TRAINER, or .* shards repack .* --take 1h"):
         options(None, take="1h")
     with pytest.raises(UserError, match="less than one sample"):
         options(take="1s")
-    begun = options(take="1h").as_arguments() | {"frames": 49}
-    prepare(dataset, tmp_path / "export", "musubi", ExportOptions(caption="a person", **begun))
+    prepare(dataset, tmp_path / "export", "musubi", replace(options(take="1h"), frames=49, caption="a person"))
     assert options().selection == parse_sample_quota(take="60min")
     with pytest.raises(UserError, match="contains an export with --take 1h"):
         options(take="2h")

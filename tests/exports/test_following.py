@@ -11,9 +11,8 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.builder.steps.export import sync_existing_export
-from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError
+from faceloom.exports.building.step import sync_existing_export
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.files import find_exported_file, find_exported_video
@@ -24,6 +23,7 @@ from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
 from faceloom.managing.repack import repack
+from faceloom.review.export_update import update_export
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.dataset import DatasetRecord, Revision

@@ -54,7 +54,7 @@ def built(man, tmp_path_factory):
     folder, times = tmp_path_factory.mktemp("landmarks"), [at for at in range(78) if at % 7 != 3]
     source = videos.rotate(videos.write(folder / "man.mp4", np.rot90(man[times], axes=(1, 2)).copy(), times=times), 90)
     config, root = (
-        BuildRecipe("musubi", FRAMES, "176x128", config="demo", overrides=CHEAP).make_config(),
+        BuildRecipe("musubi", {"frames": FRAMES, "size": "176x128"}, config="demo", overrides=CHEAP).make_config(),
         folder / "dataset",
     )
     precutter = Precutter(str(folder), TARGET, (FRAMES,), ExportCrops(config.export, config))

@@ -68,14 +68,14 @@ def numbers_in(man, monkeypatch):
     ids=["exact", "ends after the last analysed frame", "rounded times"],
 )
 def test_a_video_that_is_exactly_long_enough_is_exported_with_every_frame(man, numbers_in, tmp_path, trainer, frames):
-    recipe = BuildRecipe(trainer, frames, "176x144", config="demo", overrides=CHEAP)
+    recipe = BuildRecipe(trainer, {"frames": frames, "size": "176x144"}, config="demo", overrides=CHEAP)
     dataset = built(tmp_path, man, recipe, TARGETS[trainer].fps, frames)
     (row,), _ = export(dataset, tmp_path / "export", trainer, frames)
     assert numbers_in(tmp_path / "export" / TARGETS[trainer].file("video", row["clip_id"])) == list(range(frames))
 
 
 def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_them(man, numbers_in, tmp_path):
-    recipe = BuildRecipe("musubi", "45,53,81", "176x144", config="demo", overrides=CHEAP)
+    recipe = BuildRecipe("musubi", {"frames": "45,53,81", "size": "176x144"}, config="demo", overrides=CHEAP)
     dataset, out = built(tmp_path, man, recipe, 16, 50, 53), tmp_path / "export"
     rows, told = export(dataset, out, "musubi")
     assert [numbers_in(out / f"videos/{row['clip_id']}.mp4") for row in rows] == [list(range(45)), list(range(53))]
@@ -163,7 +163,12 @@ def test_diffusion_pipe_computes_the_sizes_of_the_clips_from_its_configuration(t
 
 def test_diffsynth_takes_several_lengths_and_its_export_of_one_goes_on(man, tmp_path):
     dataset = built(
-        tmp_path, man, BuildRecipe("diffsynth", "45,53", "176x144", config="demo", overrides=CHEAP), 16, 50, 53
+        tmp_path,
+        man,
+        BuildRecipe("diffsynth", {"frames": "45,53", "size": "176x144"}, config="demo", overrides=CHEAP),
+        16,
+        50,
+        53,
     )
     rows, told = export(dataset, tmp_path / "export", "diffsynth")
     assert ([row["frames"] for row in rows], "--num_frames 53" in told) == ([45, 53], True)

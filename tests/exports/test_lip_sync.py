@@ -205,7 +205,7 @@ def test_steadying_ignores_landmarks_that_slip_for_one_frame_and_a_flow_that_the
 
 def frame_face(trainer, face_px, size=None, **around):
     """The size of the clip of a face in the middle of an HD frame, and the rule that it fails."""
-    config = BuildRecipe(trainer, size=size).make_config()
+    config = BuildRecipe(trainer, {"size": size}).make_config()
     surroundings = Surroundings(dict.fromkeys(ASIDE, ()), **around)
     box = np.array([[960, 500] * 2]) + np.array([-0.4, -0.5, 0.4, 0.5]) * face_px
     subject = surroundings.make_subject(box, face_px, (0, 0, 1920, 1080))
@@ -238,7 +238,7 @@ def test_options_that_the_models_cannot_use_are_refused():
         ({"frames": 40}, "at least 50"),
     ):
         with pytest.raises(UserError, match=words):
-            BuildRecipe(LATENTSYNC, **options).make_config()
+            BuildRecipe(LATENTSYNC, options).make_config()
     assert BuildRecipe(MUSETALK).make_config().export.lengths == range(160, 701)
 
 
@@ -266,7 +266,7 @@ def test_a_build_resumes_and_its_recipe_is_recovered(exports, trainer):
     config = BuildRecipe(trainer).make_config()
     assert store_config(BuildRecipe(trainer).make_config(stored_settings=values(config))) == store_config(config)
     recipe = recover_recipe(exports[trainer] / "dataset", config)
-    assert (recipe.size, recipe.framing, recipe.frames, recipe.overrides) == (None, None, None, [])
+    assert (recipe.export_arguments, recipe.overrides) == ({}, [])
     assert override_recipe(recipe, "musubi").make_config().export == BuildRecipe("musubi").make_config().export
 
 

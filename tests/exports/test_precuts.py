@@ -59,7 +59,7 @@ def make(man, tmp_path_factory):
     tone = np.sin(np.arange(3 * videos.SOUND_RATE, dtype=np.float32) ** 1.1 / 40)[None] / 2
     source = videos.write(tmp_path_factory.mktemp("precut") / "man.mp4", man[:75], sound=tone)
     with patch.dict(TARGETS, musubi=SILENT):  # the tone would break the rules for speech
-        config = BuildRecipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).make_config()
+        config = BuildRecipe("musubi", {"frames": 45, "size": "176x144"}, config="demo", overrides=CHEAP).make_config()
     precutter = Precutter(str(source.parent), TARGET, (45,), ExportCrops(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
         ((decision, draft),) = FaceWork(config, precutter=precutter).decide(Clip("set", "man", str(source)))

@@ -42,6 +42,7 @@ from tests.exports.coded_footage import (
     shown,
     write_people,
 )
+from tests.exports.requested_clips import request_clips
 from tests.exports.trainer_folders import folder, sound, told
 from tests.exports.writing import follow_takedowns
 from tests.shards.decided import decide
@@ -304,11 +305,11 @@ def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
     with pytest.raises(UserError, match="--measure speaker"):
         prepare(dataset, tmp_path / "new", "ltx2", ExportOptions(9, voice_references=True))
     for target, words in ((None, "pass --for TRAINER"), ("musubi", "not with musubi")):
-        request = BuildRequest(footage, tmp_path / "new", target, voice_references=True)
+        request = BuildRequest(footage, tmp_path / "new", target, {"voice_references": True})
         with pytest.raises(UserError, match=f"--voice-references.* {words}"):
-            request.make_export_options(request.recipe.make_config())
-    request = BuildRequest(footage, tmp_path / "new", "ltx2", voice_references=True)
-    assert request.make_export_options(request.recipe.make_config()).voice_references
+            request_clips(request)
+    request = BuildRequest(footage, tmp_path / "new", "ltx2", {"voice_references": True})
+    assert request_clips(request).options.voice_references
 
 
 def test_check_finds_the_faults_of_references(tmp_path):

@@ -36,7 +36,9 @@ def paper(upright, tmp_path_factory):
 
 
 def test_a_build_judges_a_window_of_the_targets_length_and_shape_and_exports_it(upright, tmp_path):
-    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224,224x128")
+    request = BuildRequest(
+        tmp_path, tmp_path / "out", "musubi", {"size": "128x224,224x128"}, config="demo", overrides=CHEAP
+    )
     dataset, meta = curated(tmp_path, upright, request.recipe.make_config())
     assert (meta["n_valid"], meta["framed"]["size"]) == (49, [128, 224])
     assert meta["longer"]["pts_s"][0] == meta["pts_s"][0]
@@ -121,7 +123,7 @@ def test_a_measure_gets_the_landmarks_of_the_frames_that_it_sees(upright, task_f
             np.savez(tmp_path / "seen.npz", window.frames()[0], window.landmarks()[0])
             return {"one": 1}
 
-    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
+    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", {"size": "128x224"}, config="demo", overrides=CHEAP)
     curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Look]))
     with np.load(tmp_path / "seen.npz") as seen:
         frame, points = seen.values()
@@ -144,7 +146,9 @@ class Talk(Measure):
 
 @pytest.mark.parametrize("settings", [[], ["character.each=false"]], ids=["everybody", "alone"])
 def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, settings):
-    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
+    request = BuildRequest(
+        tmp_path, tmp_path / "out", "musubi", {"size": "128x224"}, config="demo", overrides=[*CHEAP, *settings]
+    )
     _, meta = curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Talk]))
     assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
 

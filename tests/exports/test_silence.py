@@ -14,6 +14,7 @@ from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.exports import coded_footage, export_updates
 from tests.exports.coded_footage import Sample, export
 from tests.exports.export_updates import decide, prompts, speaking
+from tests.exports.requested_clips import request_clips
 
 footage, cut = coded_footage.footage, export_updates.cut
 SENTENCES = {"silent": "No one speaks.", "listening": "The person listens silently while someone else speaks."}
@@ -64,29 +65,29 @@ def test_a_new_caption_keeps_the_mark_and_a_drop_changes_no_other_clip(tmp_path,
     [("musubi", 0.2, 0.2, "has no audio"), ("ltx2", 15, 15, "from 0 to 1"), ("ltx2", 0.2, None, "without speech")],
 )
 def test_a_build_refuses_before_it_begins(tmp_path, trainer, share, begun_with, told):
-    config = BuildRequest(tmp_path, tmp_path, trainer, silent_share=begun_with).recipe.make_config()
+    config = BuildRequest(tmp_path, tmp_path, trainer, {"silent_share": begun_with}).recipe.make_config()
     with pytest.raises(UserError, match=told):
-        BuildRequest(tmp_path, tmp_path, trainer, silent_share=share).make_export_options(config)
+        request_clips(BuildRequest(tmp_path, tmp_path, trainer, {"silent_share": share}), config)
 
 
 def test_a_build_passes_its_options_to_the_export_and_to_a_second_cut(tmp_path):
-    request = BuildRequest(tmp_path, tmp_path, "folder", frames=91, fps=30, control="Landmarks", silent_share=0.1)
-    options = request.make_export_options(config := request.recipe.make_config())
+    request = BuildRequest(
+        tmp_path, tmp_path, "folder", {"frames": 91, "fps": 30, "control": "Landmarks", "silent_share": 0.1}
+    )
+    options = request_clips(request, config := request.recipe.make_config()).options
     assert (config.export.fps, options.fps, options.control, options.silent_share) == (30, 30, ("landmarks",), 0.1)
     assert "--fps 30 --control landmarks --silent-share 0.1" in format_rebuild_command("f", tmp_path, request.recipe)
 
 
 def test_a_build_that_has_no_export_yet_keeps_its_rate_and_asks_for_its_share(tmp_path):
-    begun = BuildRequest(tmp_path, tmp_path, "webdataset", frames="61,91", fps=30)
+    begun = BuildRequest(tmp_path, tmp_path, "webdataset", {"frames": "61,91", "fps": 30})
     config = begun.recipe.make_config()
-    assert BuildRequest(tmp_path, tmp_path, "webdataset").make_export_options(config) == begun.make_export_options(
-        config
-    )
+    assert request_clips(BuildRequest(tmp_path, tmp_path, "webdataset"), config) == request_clips(begun, config)
     plain = BuildRequest(tmp_path, tmp_path).recipe.make_config()
-    assert BuildRequest(tmp_path, tmp_path, "webdataset").make_export_options(plain).make_target("webdataset").fps == 24
-    config = BuildRequest(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
+    assert request_clips(BuildRequest(tmp_path, tmp_path, "webdataset"), plain).target.fps == 24
+    config = BuildRequest(tmp_path, tmp_path, "ltx2", {"silent_share": 0.2}).recipe.make_config()
     with pytest.raises(UserError, match="pass --silent-share"):
-        BuildRequest(tmp_path, tmp_path, "ltx2").make_export_options(config)
+        request_clips(BuildRequest(tmp_path, tmp_path, "ltx2"), config)
 
 
 @pytest.mark.parametrize("scope", ["takedowns", "review"])

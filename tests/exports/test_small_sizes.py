@@ -30,9 +30,9 @@ def test_the_small_size_is_a_last_resort_and_a_given_size_is_exact(source):
     assert frame(usual, *source) == ((480, 480), None)
     size, broken = frame(usual, *(2 * each for each in source))
     assert (size in usual.export.sizes, broken) == (True, None)
-    _, broken = frame(BuildRecipe("musubi", size="480p").make_config(), *source)
+    _, broken = frame(BuildRecipe("musubi", {"size": "480p"}).make_config(), *source)
     assert broken.rule == "upscale"
-    looser = BuildRecipe("musubi", size="480p", overrides=[f"crop.max_upscale={broken.value + 0.01}"])
+    looser = BuildRecipe("musubi", {"size": "480p"}, overrides=[f"crop.max_upscale={broken.value + 0.01}"])
     assert frame(looser.make_config(), *source)[1] is None
 
 
@@ -43,10 +43,10 @@ def test_a_caption_on_the_chin_is_not_blamed_on_the_size():
 @pytest.mark.parametrize(
     ("recipe", "small"),
     [
-        (BuildRecipe("ai-toolkit", "auto"), (480, 480)),
-        (BuildRecipe("ltx2", "auto"), (448, 480)),
+        (BuildRecipe("ai-toolkit", {"frames": "auto"}), (480, 480)),
+        (BuildRecipe("ltx2", {"frames": "auto"}), (448, 480)),
         (BuildRecipe("diffusion-pipe"), (448, 480)),
-        (BuildRecipe("diffusion-pipe", "auto"), None),
+        (BuildRecipe("diffusion-pipe", {"frames": "auto"}), None),
         (BuildRecipe("videox-fun"), None),
         (BuildRecipe("nemo"), None),
         (BuildRecipe("musubi", overrides=["export.sizes=[[640,640]]"]), None),
@@ -61,7 +61,9 @@ def test_a_small_clip_is_exported_small_or_not_at_all(man, tmp_path):
     # 144 px are too few for the usual sizes.
     overrides = [*CHEAP, "crop.max_upscale=3.5", "character.min_face_px=36", "measures.picture=false"]
     dataset, _ = curated(
-        tmp_path, man[:90, :, 12:156], BuildRecipe("musubi", 41, config="demo", overrides=overrides).make_config()
+        tmp_path,
+        man[:90, :, 12:156],
+        BuildRecipe("musubi", {"frames": 41}, config="demo", overrides=overrides).make_config(),
     )
     (row,), _ = export(dataset, tmp_path / "musubi", "musubi", 5)
     assert first_frame(tmp_path / f"musubi/videos/{row['clip_id']}.mp4")[1].shape == (480, 480, 3)

@@ -12,12 +12,12 @@ import pytest
 from faceloom.builder.changes import override_recipe, recover_recipe, resolve_recipe_config
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.steps.export import make_precutter
 from faceloom.config import values
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
+from faceloom.exports.building.export import BuildExport
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.checks.folders import exported_frames
 from faceloom.exports.options import ExportOptions
@@ -34,6 +34,7 @@ from tests.e2e.speaking_man import film, speech
 from tests.exports import export_updates
 from tests.exports.coded_footage import InProcess
 from tests.exports.numbered_footage import HEIGHT, WIDTH, dataset_of, export
+from tests.exports.requested_clips import request_clips
 from tests.exports.take_datasets import FLASHHEAD, INFINITETALK, S2V, built_for_takes
 from tests.exports.writing import follow_takedowns
 
@@ -70,7 +71,7 @@ def correct_speech(folder, trainer, late_s):
     """By how many seconds a build advances the audio of a real speech that was delayed by ``late_s``."""
     film(path := folder / f"{late_s}.mp4", *speech(late_s))
     size, limits = (None, ["crop.max_upscale=8"]) if TARGETS[trainer].face_crop else ("128x128", [])
-    config = BuildRecipe(trainer, "take", size, overrides=[*SMALL_FACES, *limits]).make_config()
+    config = BuildRecipe(trainer, {"frames": "take", "size": size}, overrides=[*SMALL_FACES, *limits]).make_config()
     ((decision, draft),) = FaceWork(config).decide(Clip("set", "talk", str(path)))
     assert draft is not None, decision.outcome
     return get_audio_start_s(draft.meta) - draft.meta["pts_s"][0]
@@ -136,9 +137,9 @@ def test_the_memory_for_cutting_a_take_is_not_that_of_its_frames(tmp_path):
 
 def test_a_take_is_not_held_in_memory_during_curation(tmp_path):
     def precutter(frames):
-        request = BuildRequest(tmp_path, tmp_path / "out", "videox-fun", frames=frames)
+        request = BuildRequest(tmp_path, tmp_path / "out", "videox-fun", {"frames": frames})
         config = request.recipe.make_config()
-        return make_precutter(request, request.make_export_options(config), config)
+        return BuildExport(request, config).make_precutter(config)
 
     assert precutter(None) is not None
     assert precutter("take") is None
@@ -155,9 +156,9 @@ def test_a_dataset_of_takes_gives_other_trainers_their_usual_length_and_generic_
 
 def test_takes_are_refused_where_they_cannot_be_made_or_used(tmp_path):
     with pytest.raises(UserError, match="pass a number, such as 81, or use one of videox-fun, videox-fun:s2v"):
-        BuildRecipe("musubi", "take").make_config()
+        BuildRecipe("musubi", {"frames": "take"}).make_config()
     with pytest.raises(UserError, match="--frames take gives clips"):
-        BuildRecipe(S2V, 152).make_config()
+        BuildRecipe(S2V, {"frames": 152}).make_config()
     for trainer in (S2V, "folder"):
         with pytest.raises(UserError, match=f"clips of 4 s.*--for {trainer} --frames take"):
             prepare(dataset_of(tmp_path), tmp_path / "out", trainer, ExportOptions("take"))
@@ -173,7 +174,7 @@ def test_a_plain_dataset_gives_whole_samples_and_s2v_gets_them_only_on_request(t
     with pytest.raises(UserError, match=r"needs clips of 153 frames.*--frames 64"):
         prepare(dataset, tmp_path / "b", S2V, ExportOptions())
     with pytest.raises(UserError, match="needs clips of 153 frames"):
-        BuildRequest(tmp_path, tmp_path / "plain", S2V).make_export_options(BuildRecipe().make_config())
+        request_clips(BuildRequest(tmp_path, tmp_path / "plain", S2V), BuildRecipe().make_config())
     assert not (tmp_path / "b").exists()
     assert "needs 153 frames" in export(dataset, tmp_path / "b", S2V, 8)[1]
 
@@ -193,16 +194,18 @@ def test_a_time_limit_counts_a_take_as_no_longer_than_the_dataset_allows(tmp_pat
 
 def test_s2v_gets_room_for_all_motion_frames_and_an_earlier_build_keeps_its_length(tmp_path):
     assert BuildRecipe(S2V).make_config().export.lengths == range(80 + 73, 30 * 16 + 1)
-    earlier = BuildRecipe(S2V, 80, overrides=["sound.max_unfixed_ms=120", "sound.refine_offset=false"]).make_config()
+    earlier = BuildRecipe(
+        S2V, {"frames": 80}, overrides=["sound.max_unfixed_ms=120", "sound.refine_offset=false"]
+    ).make_config()
     request = BuildRequest(tmp_path, tmp_path / "out", S2V)
     resumed = request.recipe.make_config(stored_settings=values(earlier))
     assert store_config(resumed) == store_config(earlier)
-    assert request.make_export_options(resumed).frames == (80,)
+    assert request_clips(request, resumed).lengths == (80,)
 
 
 @pytest.mark.parametrize(("trainer", "frames"), [(S2V, None), (S2V, 80), ("folder", "take"), ("webdataset", "take")])
 def test_the_recipe_of_a_build_is_recovered(tmp_path, trainer, frames):
-    recipe = BuildRecipe(trainer, frames)
+    recipe = BuildRecipe(trainer, {"frames": frames})
     dataset = dataset_of(tmp_path)
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(config := recipe.make_config())}).save(
         dataset

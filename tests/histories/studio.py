@@ -61,7 +61,7 @@ SETTINGS = {
     "motion.max_roll_deg": 40,
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
-_CONNECTING = "builder.setup builder.steps.export builder.steps.decisions.cuts curation.repair.rebuild"
+_CONNECTING = "builder.setup exports.building.step builder.steps.decisions.cuts curation.repair.rebuild"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 

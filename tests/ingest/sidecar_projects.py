@@ -6,12 +6,12 @@ import pyarrow.parquet as pq
 
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.sources.listing import is_given_manifest, list_footage
-from faceloom.builder.steps.export import sync_existing_export
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.curation.rules.outcome import Kept, Rejected
+from faceloom.exports.building.step import sync_existing_export
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.side_tables.captions import read_captions
 from tests.curation.ledgers import write_whole_dataset

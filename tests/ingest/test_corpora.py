@@ -151,9 +151,7 @@ def test_a_printed_second_cut_and_python_give_all_manifests(tmp_path, monkeypatc
     faceloom.build(["a.parquet", "s3://b/c d.parquet", "-e.parquet"], tmp_path / "out", limit=5)
     asked: BuildRequest = job.call_args.args[0]
     assert list(map(str, asked.all_footage)) == ["a.parquet", "s3://b/c d.parquet", "-e.parquet"]
-    words = shlex.split(
-        format_rebuild_command(asked.footage, asked.out, asked.recipe, list_rebuild_options(asked, asked.recipe))
-    )
+    words = shlex.split(format_rebuild_command(asked.footage, asked.out, asked.recipe, list_rebuild_options(asked)))
     assert words[5] == "--out"
     assert run(*words[1:], "--plan")[0] == 0
     assert (job.call_args.args[0].all_footage, job.call_args.args[0].limit) == (asked.all_footage, 5)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.builder.steps.update import update_export
+from faceloom.review.export_update import update_export
 from tests.review.serving import served
 
 TAKES = 0, 1, 4, 5, 8

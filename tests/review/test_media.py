@@ -337,7 +337,7 @@ def test_a_takedown_whose_receipt_names_no_file_also_withholds_the_other_pieces_
 def test_the_editor_shows_a_whole_take_and_a_rejected_span_only_its_middle(tmp_path, make):
     source = videos.write(tmp_path / "long.mp4", [numbered(number) for number in range(80)], rate=2)
     clip_id = write_rejected(tmp_path / "dataset", source)
-    bounds = CutBounds.from_span(0, 40, BuildRecipe("folder", "take").make_config())
+    bounds = CutBounds.from_span(0, 40, BuildRecipe("folder", {"frames": "take"}).make_config())
     row = {"part": 0, "clip_id": clip_id, "dataset": "set", "source_key": "talk", "t0_s": 5, "t1_s": 35, "face": FACE}
     footage = CutTarget(False, row, bounds, 1 / 12, None, [], None, []).get_surrounding_footage(None)
     assert json.loads(make("scene", footage).read_text())["shown_s"] == pytest.approx([1, 39], abs=0.5)

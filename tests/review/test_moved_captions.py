@@ -7,7 +7,7 @@ import secrets
 
 import pytest
 
-from faceloom.builder.steps.update import update_export
+from faceloom.review.export_update import update_export
 from faceloom.shards.decisions.decisions import read_decisions, write_decisions
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions

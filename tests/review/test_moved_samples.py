@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from faceloom.builder.steps.update import update_export
+from faceloom.review.export_update import update_export
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions

@@ -11,8 +11,8 @@ from safetensors.torch import load_file
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.components import load_model
 from faceloom.audit.sql import ask
-from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError
+from faceloom.review.export_update import update_export
 from tests import fetched
 from tests.archives import unpack
 from tests.stored_data.content import done, files, taken_down

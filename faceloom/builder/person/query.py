@@ -8,7 +8,7 @@ photos again whenever it processes more footage.
 import difflib
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import numpy as np
@@ -17,14 +17,11 @@ import pyarrow.parquet as pq
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.record import read_record
-from faceloom.exports.targets.target import CAPTION
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.names import ALL_PEOPLE, normalise_person_name
 from faceloom.people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
-from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.people import get_former_face_tracks, has_person_choice, read_people
 from faceloom.shards.side_tables.reviewed_people import revert_review
 
@@ -35,21 +32,6 @@ _MAX_TURN_DEG = 40
 
 The embedding of a profile is as far from the same face seen from the front as it is from a stranger's.
 """
-
-
-def inherit_export_target(request: BuildRequest) -> BuildRequest:
-    """Return the request with the trainer of the existing export as its target, if it has ``--person`` but no ``--for``.
-
-    Without this, the export would keep the people who are no longer chosen. The request is returned unchanged if there
-    is no export, or if that has its own caption, filter, frame rate or pairs.
-    """
-    if not request.person or request.target or not (request.export / EXPORT_RECORD_NAME).is_file():
-        return request
-
-    # ``EXPORT_RECORD_NAME`` is the file in which an export stores its options, and ``CAPTION`` is the default caption.
-    record = read_record(request.export)
-    is_build_export = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
-    return replace(request, target=record.trainer) if is_build_export else request
 
 
 def suggest_new_build(request: BuildRequest) -> str:

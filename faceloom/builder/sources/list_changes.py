@@ -25,7 +25,7 @@ from faceloom.array_types import Flags
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.sources.comparison import SourceComparison, format_source_note
+from faceloom.builder.sources.comparison import SourceComparison
 from faceloom.builder.sources.listing import is_video_list
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, hash_version
@@ -33,6 +33,7 @@ from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.revisions import hash_manifest_sources
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
+from faceloom.ingest.changes.changed_files import format_source_note
 from faceloom.ingest.changes.tables import hash_originals, is_in_array, look_up_sources, stamp_paths
 from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.ingest.corrections.differences import CLIPS, compare_rows, find_restored

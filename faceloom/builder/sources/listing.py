@@ -17,18 +17,17 @@ from faceloom.curation.manifest.folders.unsuffixed import has_ambiguous_suffix, 
 from faceloom.curation.manifest.listing_config import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.exports.record import ExportRecord
 from faceloom.ingest.corpora.folder import entries_of_tree
 from faceloom.ingest.corpora.table import FOLDER, LIST
 from faceloom.ingest.manifest_builder import ingest
 from faceloom.ingest.tree import Tree, absolute, read_tree
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
+from faceloom.shards.format.export_origin import ExportOrigin
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.overwrite_guard import has_columns
 from faceloom.storage.transfers import download
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import read_bytes
 from faceloom.video.playlists.names import is_playlist
 
 _VIDEO_KIND = replace(FOLDER, adapter=f"{__name__}:video_entries")
@@ -141,7 +140,7 @@ def _is_unsuffixed_video(file: Path) -> bool:
 def _is_export_record(record: Path) -> bool:
     """Return whether the file ``record`` is the valid record of a Faceloom export."""
     try:
-        ExportRecord.from_bytes(read_bytes(record), record, "")
+        ExportOrigin.load(record.parent)
     except UserError, OSError:
         return False
     return True

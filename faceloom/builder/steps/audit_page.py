@@ -1,21 +1,19 @@
 """Keep the audit page of a build up to date, and give it access to the export beside the dataset.
 
 The *audit page* is an HTML report on why footage was rejected. It contains a *stamp*, a hash of its inputs, and is
-rewritten only when that changes. The export has one *fragment* file of outcomes per block. A *twin* is a sample that
-the export has under an earlier id, from before a reviewer cut another sample from the same manifest entry.
+rewritten only when that changes.
 """
 
 import hashlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-import pyarrow as pa
 from rich.console import Console
 
 import faceloom
+from faceloom import add_ons
 from faceloom.audit.page.displayable_samples import ExportLookup
 from faceloom.audit.page.rules.tried_changes import TriedChange, write_tried_changes
 from faceloom.audit.page.template import render
@@ -25,20 +23,15 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import cache_time_breakdown
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import exported_clips, fragment_path
-from faceloom.exports.record import read_record
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
-from faceloom.shards.dataset import DatasetRecord, block_name
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, catalogue_measures, read_measures
 from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import read_file_versions
-from faceloom.storage.whole_files import map_blocks, read_bytes
-
-_CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
+from faceloom.storage.whole_files import read_bytes
 
 
 def find_build_export(dataset: Path) -> ExportLookup | None:
@@ -48,7 +41,7 @@ def find_build_export(dataset: Path) -> ExportLookup | None:
         UserError: If there is no dataset.
     """
     folder = BuildOutputs.from_dataset(dataset).export
-    return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
+    return None if folder is None else add_ons.ExportFolder(dataset, folder).for_page()
 
 
 def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
@@ -101,7 +94,7 @@ def update_audit_page(dataset: Path, page: Path) -> None:
 
         # These are the checksums of the blocks' ledger files, which identify the state that the page describes.
         ledger = DatasetRecord.load(dataset).ledger
-        export = None if folder is None else _ExportFiles(dataset, folder)
+        export = None if folder is None else add_ons.ExportFolder(dataset, folder)
         stamp = _compute_page_stamp(dataset, export)
 
         # Refresh the caches, even if the page turns out to be up to date. ``map_tasks`` spreads that work over a
@@ -114,7 +107,7 @@ def update_audit_page(dataset: Path, page: Path) -> None:
 
         from faceloom.audit.page.page import write_page  # imports DuckDB and the video decoders
 
-        export_lookup = export.for_page(dataset) if export else None
+        export_lookup = export.for_page() if export else None
         list_commands = partial(list_rebuild_commands, dataset)
 
         # ``on_cluster`` says that the cluster's nodes can read the dataset, and ``sparing`` limits how much source
@@ -141,72 +134,7 @@ def add_tried_changes(request: BuildRequest, tried: Sequence[TriedChange]) -> No
         write_tried_changes(request.audit, tried)
 
 
-class _ExportFiles:
-    """Reads the clips, prompts and videos of a dataset's export for the audit page.
-
-    Attributes:
-        versions: The storage version of each of the export's fragments, by file name.
-    """
-
-    def __init__(self, dataset: Path, folder: Path) -> None:
-        self.folder = folder.absolute()
-        self._catalogue = Catalogue(dataset.absolute())
-        self._twins: dict[str, dict[str, Any]] = {}
-        """Maps a twin's current id to its earlier ``clip_id`` and block (``part``), and to its ``current_block``."""
-        self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
-
-        # Declare the cached table by its name, the revision of its format, the function that makes it for one block,
-        # and a function that returns each block's version. ``record.ledger`` has one entry per block.
-        self._catalogue_table = CatalogueTable(
-            "exported",
-            1,
-            partial(_read_ids, self.folder),
-            lambda _, record: [versions.get(f"{block_name(block)}.parquet", "") for block in range(len(record.ledger))],
-        )
-
-    def update_catalogue(self) -> None:
-        """Cache the ids of each block's exported clips in the dataset's catalogue."""
-        self._catalogue.update([self._catalogue_table], map_tasks)
-
-    def for_page(self, dataset: Path) -> ExportLookup:
-        """Find the export's twins, and return the functions through which the page reads the export."""
-        from faceloom.exports.updates.recut import find_exported_twins
-
-        with suppress(UserError):
-            self._twins = find_exported_twins(dataset, self.folder)
-        return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
-
-    def _find_video(self, clip: str, block: int) -> Path | None:
-        """Return the video of an exported clip in a block, or None if there is none. A twin is found by its earlier id."""
-        from faceloom.exports.files import find_exported_video
-
-        twin = self._twins.get(clip, {})
-        return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", block))
-
-    def _read_prompts(self, block: int) -> dict[str, str]:
-        """Return the prompts of a block's exported clips by id, including its twins, or nothing if they are unreadable."""
-        # The block may not be exported yet. If it is damaged, the export's own command reports that.
-        with suppress(UserError):
-            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["current_block"] == block}
-            prompts = dict(exported_clips(self.folder, {block, *(twin["part"] for twin in twins.values())}))
-            return prompts | {new_id: prompts[twin["clip_id"]] for new_id, twin in twins.items()}
-        return {}
-
-    def _read_clips(self, blocks: Sequence[int]) -> pa.ChunkedArray:
-        """Return the ids of the exported clips in the blocks ``blocks``, and the ids of all twins."""
-        read_uncached = partial(
-            map_blocks, self.folder, lambda block: pa.table([list(self._read_prompts(block))], _CLIP_ID_SCHEMA)
-        )
-        tables = self._catalogue.read_blocks(self._catalogue_table, blocks, fallback=read_uncached)
-        return pa.concat_tables([pa.table([list(self._twins)], _CLIP_ID_SCHEMA), *tables])["clip_id"]
-
-
-def _read_ids(export: Path, _dataset: Path, block: int, version: str) -> pa.Table:
-    """Return the ids of one block's exported clips as a table. ``version`` is empty until the block is exported."""
-    return pa.table([[clip for clip, _ in exported_clips(export, [block] if version else [])]], _CLIP_ID_SCHEMA)
-
-
-def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
+def _compute_page_stamp(dataset: Path, export: "add_ons.ExportFolder | None") -> str:
     """Return a hash of everything that the page is made from.
 
     Data files are not read if a record with their checksums can stand for them.
@@ -225,7 +153,7 @@ def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
     # which is represented by the versions of its files.
     return fingerprint(
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
-        export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],
+        export=export and export.read_state(),
         measures=[measure.checksum for measure in read_measures(dataset)],
         files={name: file_versions.get(name) or read_file_versions(dataset / name) for name in names},
     )

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.builder.clip_format import choose_clip_format
+from faceloom.builder.export import choose_clip_format
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.sources.list_changes import Relisting
 from faceloom.builder.steps.decisions.steps import mark_dataset_growing
@@ -66,7 +66,6 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         )
         return num_beyond_limit
 
-    from faceloom.builder.steps.export import make_precutter
     from faceloom.curation.pipeline.reuse import ReusableAnalysis
     from faceloom.curation.run import Runner
 
@@ -81,7 +80,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     if plan.record_name != RECORD_NAME:
         mark_dataset_growing(request.dataset)
     # A generated caption depends on the spoken words, so it must wait if the transcripts are made after curation.
-    clip_format = choose_clip_format(request, setup.options, setup.config) if setup.transcripts is None else None
+    clip_format = choose_clip_format(setup.export, setup.config) if setup.transcripts is None else None
     captioning = setup.prompts.prepare(clip_format, plan.done)
     begin()
 
@@ -90,9 +89,8 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     log_path = logs.default_file(request.dataset, "curate")
     with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
         reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused_datasets) if setup.reused_datasets else None
-        runner = Runner(
-            plan, pool_sizes, report, reusable_analysis, captioning, make_precutter(request, setup.options, plan.config)
-        )
+        precutter = setup.export.make_precutter(plan.config) if setup.export else None
+        runner = Runner(plan, pool_sizes, report, reusable_analysis, captioning, precutter)
         runner.run()
     relisting.apply()
     # Register again, because the dataset has an id only now that it is complete.

@@ -1,7 +1,6 @@
 """Validate the option ``--stills``, and restore its value from earlier runs.
 
-The option is the number of stills per person. A target's ``takes_stills`` says whether its format can include them. The
-options in the export's record apply unless they are passed again.
+The option is the number of stills per person. The export checks whether its trainer accepts them.
 """
 
 from collections.abc import Sequence
@@ -12,11 +11,7 @@ from faceloom.builder.person.query import suggest_new_build
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.record import read_record
-from faceloom.exports.registry import TARGETS, target_of
-from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.shards.decisions.stills import STILLS_NAME, get_stills_per_person, read_stills
-from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.inventory import has_file
 
 MAX_STILLS_PER_PERSON = 1000
@@ -24,27 +19,12 @@ MAX_STILLS_PER_PERSON = 1000
 
 
 def validate_stills_option(request: BuildRequest, config: CurationConfig) -> None:
-    """Raise :class:`UserError` if ``--stills`` is out of range, or conflicts with the trainer, an option or a setting."""
+    """Raise :class:`UserError` if ``--stills`` is out of range, or conflicts with a setting."""
     stills = request.stills
     if stills is not None and (type(stills) is not int or not 0 <= stills <= MAX_STILLS_PER_PERSON):
         raise UserError(f"--stills {stills!r}: pass the number of images per person, from 0 to {MAX_STILLS_PER_PERSON}")
     if not stills:
         return
-    export_record = read_record(request.export) if (request.export / EXPORT_RECORD_NAME).is_file() else None
-    trainer = request.target or (export_record.trainer if export_record else None)
-    if trainer is None or not target_of(trainer, None).takes_stills:
-        stills_trainers = ", ".join(name for name, target in TARGETS.items() if target.takes_stills)
-        raise UserError(
-            "--stills requires a trainer that accepts images as well as clips; pass --for with one of "
-            f"{stills_trainers}"
-        )
-    if request.voice_references or (export_record and export_record.voice_references):
-        raise UserError("--stills and --voice-references cannot be combined, because an image has no audio")
-
-    # Adding control videos can turn a target that takes stills into one that does not.
-    control = parse_control(request.control) or (export_record.control if export_record else ())
-    if not add_control_videos(trainer, target_of(trainer, None), control).takes_stills:
-        raise UserError("--stills and --control cannot be combined, because an image has no control video")
 
     # Stills are chosen per person and from the stored analysis of the faces. A dataset that has been begun already has
     # stored settings, so the remedy is then a new build.

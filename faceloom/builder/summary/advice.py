@@ -21,7 +21,6 @@ from faceloom.builder.changes import (
     list_rebuild_options,
     override_recipe,
     recover_requested_recipe,
-    resolve_recipe_config,
     restore_requested_config,
 )
 from faceloom.builder.recipe import BuildRecipe
@@ -34,8 +33,6 @@ from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, list_rules
 from faceloom.errors import UserError
-from faceloom.exports.registry import target_of
-from faceloom.exports.targets.frames import AUTO
 from faceloom.host.messages.advice import format_try
 from faceloom.host.messages.numbers import format_footage
 from faceloom.runtime.failures import message_of
@@ -78,8 +75,6 @@ Apart from those of measures, other thresholds are never suggested, because they
 """
 _LENGTH_REASONS = frozenset({LEFTOVER_REASON, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
 """The reasons for lost footage that other clip lengths may remove."""
-_SHORTER_CLIP_FRACTION = 0.6
-"""A suggested shorter clip has at most about this fraction of the current length."""
 _SHORT_TAKE_FRAMES = 17
 """The suggested minimum length for videos that are too short for a full sample, as in the config ``skyreels_a1``."""
 _GAIN_TEMPLATES = (
@@ -194,7 +189,7 @@ def _suggest_best_changes(
     score_s = {change: gain.sure_s + (gain.open_s + gain.untried_s) / 4 for change, gain in gains.items()}
     best_changes = sorted(gains, key=lambda change: (change not in auto_changes, -score_s[change]))[:_MAX_CHANGES_SHOWN]
 
-    extra_arguments = list_rebuild_options(request, recipe)
+    extra_arguments = list_rebuild_options(request)
     for change in best_changes:
         templates_and_seconds = zip(_GAIN_TEMPLATES, gains[change], strict=True)
         gain_phrases = (
@@ -295,32 +290,25 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
     """Suggest building again for the trainer, if this build was begun without ``--for`` and its export lacks samples."""
     # There is nothing to suggest without an export, if the build was begun for the trainer, or if the user has limited
     # the number of clips (``selection``).
-    if result.exported is None or config.export.seconds or request.selection:
+    if result.exported is None or config.export.seconds or "selection" in request.export_arguments:
         return
     if result.exported < SampleTable(request.dataset).count():
         original_recipe = override_recipe(recover_requested_recipe(request, config), request.target)
         recipe = replace(request.recipe, overrides=original_recipe.overrides, measures=original_recipe.measures)
-
-        # If the trainer can mix clips of different lengths, allow several unless the user has chosen the length.
-        if target_of(str(request.target), request.fps).loader.several_lengths:
-            recipe = override_recipe(recipe, frames=request.frames or AUTO)
+        recipe = trainer.allow_several_lengths() if (trainer := recipe.trainer) else recipe
         benefit = f"this build was started without --for; a new one that is made for {request.target} may export more"
 
         # The last argument picks a folder name that the other suggestions have not used.
         command = format_rebuild_command(
-            request.footage, request.out, recipe, list_rebuild_options(request, recipe), _MAX_CHANGES_SHOWN
+            request.footage, request.out, recipe, list_rebuild_options(request), _MAX_CHANGES_SHOWN
         )
         yield from format_try(benefit, command)
 
 
 def _iter_auto_length_change(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:
     """Yield the change to ``--frames auto``, if the trainer accepts several clip lengths and the build uses other ones."""
-    if recipe.target is None or not config.export.seconds or config.export.takes:
-        return
-    with suppress(UserError):  # Resolving the recipe fails if the trainer needs a single length.
-        auto_recipe = replace(recipe, frames=AUTO)
-        if (new_config := resolve_recipe_config(auto_recipe, config)).export.frames != config.export.frames:
-            yield _CandidateChange(f"--frames {AUTO}", auto_recipe, ReselectionQuery(new_config), _LENGTH_REASONS)
+    if config.export.seconds and (trainer := recipe.trainer) and (found := trainer.find_auto_lengths(config)):
+        yield _make_length_change(*found)
 
 
 def _iter_shorter_clip_changes(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:
@@ -338,14 +326,11 @@ def _iter_shorter_clip_changes(recipe: BuildRecipe, config: CurationConfig) -> I
         rules = frozenset({"too_short"})
         query = ReselectionQuery(reconfigured(config, None, [override]), rules)
         yield _CandidateChange(override, override_recipe(recipe, overrides=[override]), query, rules)
-    if recipe.target is None or not config.export.seconds or len(config.export.frames) > 1:
-        return
-    target = target_of(recipe.target, recipe.fps)
-    for frames in range(round(_SHORTER_CLIP_FRACTION * config.export.seconds * target.fps), 0, -1):
-        with suppress(UserError):  # Resolving the recipe fails if the trainer's model does not accept this length.
-            shorter_recipe = replace(recipe, frames=frames)
-            if (new_config := resolve_recipe_config(shorter_recipe, config)).window.frames < config.window.frames:
-                yield _CandidateChange(
-                    f"--frames {frames}", shorter_recipe, ReselectionQuery(new_config), _LENGTH_REASONS
-                )
-            return
+    if config.export.seconds and (trainer := recipe.trainer) and (found := trainer.find_shorter_length(config)):
+        yield _make_length_change(*found)
+
+
+def _make_length_change(recipe: BuildRecipe, config: CurationConfig) -> _CandidateChange:
+    """Return the change to a recipe with another ``--frames``, which results in these settings."""
+    words = f"--frames {recipe.export_arguments['frames']}"
+    return _CandidateChange(words, recipe, ReselectionQuery(config), _LENGTH_REASONS)

@@ -72,7 +72,7 @@ def predict_rebuild(
     """
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
-    changes_export = any((asked.target, asked.frames, asked.size, asked.framing))
+    changes_export = bool(asked.target or asked.export_arguments)
     if not can_reselect(dataset):
         if changes_export or samples is not None:
             if has_outdated_analysis(dataset):
@@ -143,11 +143,11 @@ def _plan_rebuild(dataset: Path, old_config: CurationConfig, asked: BuildRecipe)
     outputs = BuildOutputs.from_dataset(dataset)
     recipe = None
     is_build = outputs.manifest is not None and (outputs.export is not None or not old_config.export.seconds)
-    if any((asked.target, asked.frames, asked.size, asked.framing, asked.config, is_build)):
+    if asked.target or asked.export_arguments or asked.config or is_build:
         recipe = recover_recipe(dataset, old_config)
         if asked.config:
             recipe = replace_config(recipe, asked.config)
-        recipe = override_recipe(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
+        recipe = override_recipe(recipe, asked.target, asked.overrides, **asked.export_arguments)
     config = (
         reconfigured(old_config, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, old_config)
     )

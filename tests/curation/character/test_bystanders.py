@@ -186,7 +186,7 @@ def test_real_faces_a_man_is_like_his_flipped_picture_and_less_like_himself_late
 def test_a_large_picture_that_no_crop_leaves_out_may_reject_nothing(heads, main_faces, canonical, allowed):
     faces = [[main, face(heads[1, 0], 560, 330, 0)] for main in main_faces]
     looks = CensusFrames(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
-    config = BuildRecipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).make_config()
+    config = BuildRecipe("musubi", {"size": "1280x720"}, overrides=[f"bystanders.allow_large={allowed}"]).make_config()
     (person,) = (
         each
         for each in find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)

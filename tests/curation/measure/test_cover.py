@@ -84,7 +84,7 @@ def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_
     path = videos.write(tmp_path / "hand.mp4", frames, rate=12)
     cheap = "edits.find=false", "overlays.find=false", "people.find=false", "sample_video.preset=ultrafast"
     config = BuildRecipe(
-        "musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]
+        "musubi", {"frames": "auto"}, overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]
     ).make_config()
     decided = FaceWork(config).decide(Clip("set", "hand", str(path)))
     stretches = [each for decision, _ in decided for each in decision.stretches or ()]

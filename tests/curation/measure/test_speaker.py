@@ -136,7 +136,7 @@ def test_a_voice_off_screen_and_silence(tmp_path, broken):
 
 
 def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_dubbing(tmp_path):
-    config = BuildRequest(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
+    config = BuildRequest(tmp_path, tmp_path, "ltx2", {"silent_share": 0.2}).recipe.make_config()
 
     def broken(window):
         found = first_failure(LoadedMeasure(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
@@ -258,7 +258,7 @@ def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
 
 def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
     def limit(target, **options):
-        request = BuildRequest(tmp_path, tmp_path, target, **options)
+        request = BuildRequest(tmp_path, tmp_path, target, options)
         return request.recipe.make_config().measures["speaker"]["max_overlap_s"]
 
     assert [limit(None), limit("musubi"), limit("ltx2"), limit("ltx2", other_voices=True)] == [None, None, 0.7, None]

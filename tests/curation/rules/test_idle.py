@@ -16,7 +16,7 @@ SMALL = ["character.min_face_px=36", "crop.max_upscale=6", "motion.max_roll_deg=
 BUILD = [*SMALL, "measures.picture=false"]
 ROUTES = {
     "build": lambda: BuildRecipe(overrides=BUILD).make_config(),
-    "trainer": lambda: BuildRecipe("musubi", frames=49, overrides=BUILD).make_config(),
+    "trainer": lambda: BuildRecipe("musubi", {"frames": 49}, overrides=BUILD).make_config(),
     "alone": lambda: BuildRecipe(overrides=[*BUILD, "character.each=false"]).make_config(),
     "curate": lambda: load_lean(None, SMALL),
 }

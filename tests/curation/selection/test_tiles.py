@@ -156,7 +156,7 @@ def filled(monkeypatch):
 
 
 def takes_config(trainer="videox-fun:infinitetalk"):
-    return BuildRecipe(trainer, "take").make_config()
+    return BuildRecipe(trainer, {"frames": "take"}).make_config()
 
 
 @pytest.mark.parametrize("trainer", ["videox-fun:s2v", "videox-fun:infinitetalk", "videox-fun:flashhead", "folder"])
@@ -227,7 +227,7 @@ def exported_frames(windows, config):
 
 @pytest.mark.parametrize("trainer", BUCKETS)
 def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled, trainer):
-    config = BuildRecipe(trainer, "auto").make_config()
+    config = BuildRecipe(trainer, {"frames": "auto"}).make_config()
     shots = range(63 if trainer == "musubi:h3" else 36, 200)  # that trainer takes nothing under 5.2 s
     seconds = np.array([sum(exported_frames(filled(config, frames), config)) / config.export.fps for frames in shots])
     shares = seconds / (np.array(shots) / 12)
@@ -237,7 +237,7 @@ def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled
 
 @pytest.mark.parametrize("trainer", ["diffsynth:animate1", "diffsynth:animate2"])
 def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a_clip(filled, trainer):
-    auto, one = BuildRecipe(trainer, "auto").make_config(), BuildRecipe(trainer).make_config()
+    auto, one = BuildRecipe(trainer, {"frames": "auto"}).make_config(), BuildRecipe(trainer).make_config()
     for frames in range(36, 200):
         windows = filled(auto, frames)
         assert sum(exported_frames(windows, auto)) >= sum(exported_frames(filled(one, frames), one))
@@ -260,7 +260,7 @@ def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a
     ],
 )
 def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected):
-    config = BuildRecipe("musubi", frames).make_config()
+    config = BuildRecipe("musubi", {"frames": frames}).make_config()
     windows = filled(config, shot)
     assert exported_frames(windows, config) == expected
     assert all(one[1] <= other[0] for one, other in pairwise(windows))
@@ -268,12 +268,12 @@ def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected)
 
 @pytest.mark.parametrize("kind", ["faulty", "measured"])
 def test_clips_are_as_long_as_a_fault_allows(filled, kind):
-    config = BuildRecipe("musubi", "auto").make_config()
+    config = BuildRecipe("musubi", {"frames": "auto"}).make_config()
     assert filled(config, 200, **{kind: range(51, 144)}) == [(0, 50), (147, 200)]
 
 
 def test_the_time_before_a_fault_is_shared_like_that_before_a_cut(filled):
-    config = BuildRecipe("musubi", "auto").make_config()
+    config = BuildRecipe("musubi", {"frames": "auto"}).make_config()
     assert filled(config, 200, faulty=range(91, 200)) == filled(config, 91) == [(0, 56), (56, 91)]
 
 
@@ -303,7 +303,7 @@ def test_spare_frames_go_between_a_fault_and_the_next_sample(filled, kind, clean
 @pytest.mark.parametrize("frames", [None, 81, "auto"])
 def test_moving_past_a_fault_costs_no_window_and_a_trainer_no_frame(filled, frames, monkeypatch):
     random = np.random.default_rng(0)
-    config = BuildRecipe(frames and "musubi", frames).make_config()
+    config = BuildRecipe(frames and "musubi", {"frames": frames}).make_config()
     moved = 0
     for _ in range(300):
         faulty = [frame for start in random.integers(0, 400, 3) for frame in range(start, start + 8)]

@@ -6,17 +6,18 @@ and the audit page stay as they are.
 A *cut* is a decision that defines a sample's time or crop, and so makes new samples.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from rich.console import Console
 
-from faceloom.builder.job import record_review_update
+from faceloom.builder.job import make_build_job
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.copies import mark_worse_copies
 from faceloom.builder.steps.decisions.cuts import make_cuts, resume_cuts
 from faceloom.builder.steps.decisions.steps import sync_decisions
-from faceloom.builder.steps.export import finish_export
 from faceloom.builder.steps.people import run_people_step
 from faceloom.builder.steps.search_vectors import embed_new_samples
 from faceloom.builder.steps.sidecars import SidecarFiles
@@ -25,15 +26,18 @@ from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.recipe import read_settings
 from faceloom.errors import UserError
+from faceloom.exports.building.step import finish_export
 from faceloom.exports.job import EXPORT_JOB_NAME
 from faceloom.exports.plan import plan_resumed_export
 from faceloom.exports.updates.edits import is_moved
 from faceloom.host.messages.commands import quote_path
+from faceloom.runtime.jobs.lease_file import observe_lease
 from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.shards.catalogue.parallel_map import allow_cluster
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.format.unfinished import BUILD_JOB_NAME, refuse_unfinished_build
 from faceloom.shards.side_tables.prompts import read_prompts
 from faceloom.stills.request import StillsRequest
 from faceloom.stills.update import update_stills
@@ -61,7 +65,7 @@ def update_export(dataset: Path, export: Path) -> list[str]:
         raise UserError(f"{export} is not an export; create one with: {command}")
 
     revisions_before = DatasetRecord.load(dataset).revisions
-    with record_review_update(dataset, export):
+    with _record_review_update(dataset, export):
         lines = _run_steps(dataset, export)
 
         # The export is now complete, so the status file of an earlier export command is obsolete.
@@ -123,3 +127,29 @@ def _read_caption_files(dataset: Path, config: CurationConfig) -> None:
             manifest, manifest, config.beside, is_manifest=True, dataset=dataset, listing=config.listing
         )
         sidecar_files.add_captions(dataset)
+
+
+@contextmanager
+def _record_review_update(dataset: Path, export: Path) -> Iterator[None]:
+    """Run the ``with`` block as the job of a review's update.
+
+    If a build was left unfinished, its job file stays as it is, because an update does not take all of a build's steps.
+
+    Raises:
+        UserError: If a build is running, or was stopped before it had decided which samples are used.
+    """
+    # Read the job file, if there is one. `at_work` says whether its process still runs, `holder.doing` names its
+    # command, and `holder.ended` says how that ended.
+    last_job = observe_lease(job_path(dataset, BUILD_JOB_NAME))
+    if (
+        last_job
+        and not last_job.at_work
+        and last_job.holder.doing == BUILD_JOB_NAME
+        and last_job.holder.ended != "complete"
+    ):
+        refuse_unfinished_build(dataset, DatasetRecord.load(dataset).checksum)
+        yield
+        return
+    with make_build_job(dataset, export, "review") as job:
+        job.update_state(step="updating the export")
+        yield

@@ -13,7 +13,6 @@ tars. A *paired* target learns from pairs of videos, which the file of ``--pairs
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -21,89 +20,53 @@ import pyarrow.compute as pc
 from rich.console import Console
 
 from faceloom.builder.outputs import BuildOutputs
-from faceloom.builder.request import BuildRequest, ExportOptions
+from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import ExportSummary
 from faceloom.builder.setup import BuildSetup
-from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports import options as exports_options
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove_leftover_precuts
-from faceloom.exports.clips.precutter import Precutter
+from faceloom.exports.clips.precuts import remove_leftover_precuts
 from faceloom.exports.display import empty_note, outcome_lines
+from faceloom.exports.job import EXPORT_JOB_NAME
+from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import committed_blocks, exported_clips, read_outcomes
 from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
 from faceloom.exports.record import read_record
-from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.refusal_cleanup import remove_export_on_refusal
 from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
-from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.frames import format_frames_option
 from faceloom.exports.updates.repair import repair_export
 from faceloom.exports.updates.sync import sync_with_dataset
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
-from faceloom.landmarks.control import choose_thickness
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.failures import failure_lines
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.storage.urls import is_remote
 
 
-def make_precutter(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
-    """Create the object that cuts the export's clips during curation.
-
-    Returns:
-        None if nothing is exported, if the clips cannot be precut, or if the options may leave out most of them.
-    """
-    if request.target is None or options is None or not config.run.store_analysis:
-        return None
-
-    # Limits on the amount (`selection`), voice references and a choice of people may each leave out most clips.
-    if options.selection or options.voice_references or request.person:
-        return None
-    target = options.make_target(request.target)
-    if target.are_takes(options.frames):  # A precut is held in memory, and a take's would grow with its length.
-        return None
-    crops = options.make_crops(target, config)
-
-    # `crops` is None if the export uses the samples' own crops.
-    if crops is None or not (
-        can_precut(target, export_crops := ExportCrops(crops, config)) or can_precut_videos(target, export_crops)
-    ):
-        return None
-
-    # Each clip comes with a video of its drawn landmarks. The lines must be as thick as those in an existing export.
-    if "control" in target.parts:
-        export_record = (
-            read_record(request.export) if read_bytes_if_exists(request.export / EXPORT_RECORD_NAME) else None
-        )
-        target = replace(
-            target, thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
-        )
-    return Precutter(str(request.dataset.absolute()), target, options.frames, export_crops)
-
-
-def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], None]) -> ExportSummary:
+def run_export_step(
+    setup: BuildSetup, options: ExportOptions | None, report_progress: Callable[[int, int], None]
+) -> ExportSummary:
     """Bring the export up to date, and summarise it. Without ``--for``, only an already existing export is updated.
 
     Args:
+        options: The resolved options, or None without ``--for``.
         report_progress: Called with the number of blocks whose outcomes have been read, and the number of all blocks.
     """
     request = setup.request
-    options = setup.options
     if request.repair:
         setup.print_lines(_repair_existing_export(request.dataset))
     if request.target is None:
@@ -114,8 +77,7 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
 
     # If a new export is refused before it has stored a clip, it is removed again.
     with remove_export_on_refusal(request.dataset, request.export):
-        export_options = exports_options.ExportOptions(pairs=request.pairs, **options.as_arguments())
-        plan = prepare(request.dataset, request.export, request.target, export_options)
+        plan = prepare(request.dataset, request.export, request.target, options)
         if not finish_without_cutting(plan):
             checksums = _load_checksums(setup)
             if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
@@ -136,6 +98,9 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
             yield table
 
     lines = list(outcome_lines(plan, iter_counted_outcomes()))
+
+    # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
+    remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
     return ExportSummary(outcome_counts["exported"], lines, outcome_counts["left out"], outcome_counts["failed"])
 
 
