@@ -1,7 +1,7 @@
 """Implement ``--reuse``: find the takedowns that a new build inherits from an earlier one.
 
 The earlier build's samples and stored analysis are only read. The one thing that is written there is a record of the
-new build, as a derivative of the kind ``second cut``.
+new build, as a derivative of the kind :data:`REBUILD`.
 
 A takedown's receipt holds hashed *keys* by which the removed footage is recognised. A source is *closed* if one person
 was removed from it: it keeps its other samples, but may give no new ones.
@@ -27,6 +27,7 @@ from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
 from faceloom.shards.side_tables.analysis import list_analysed_blocks
+from faceloom.shards.side_tables.derivative_kinds import REBUILD
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.receipts import (
     TakedownKeys,
@@ -178,7 +179,7 @@ class EarlierBuild:
         """
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record.id if record and record.complete else None
-        register_derivative(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
+        register_derivative(self.dataset, Derivative.from_output(self.dataset, REBUILD, self.new, new_id))
         record_origin(self.new, self.dataset)
 
     def list_notes(self) -> list[str]:
