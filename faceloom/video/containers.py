@@ -111,59 +111,15 @@ def find_video_stream(container: av.container.InputContainer) -> av.VideoStream 
     return stream
 
 
-class Clock:
-    """Shifts the timestamps of one stream so that they keep increasing where the file's clock restarts.
-
-    This happens in recordings that were concatenated byte by byte. The stream is shifted on its own, without regard to
-    the other streams. Earlier releases read such files in this way. The class remains in order to convert the times of
-    their samples, whose ``meta.json`` lacks ``source_joined``.
-    """
-
-    def __init__(self) -> None:
-        self.joined = False
-        """Whether the file's clock has restarted so far."""
-        self._shift = 0
-        self._expected_dts: int | None = None
-
-    def correct(self, packet: "av.Packet[Any]") -> None:
-        """Shift the timestamps of the stream's next packet in place."""
-        if packet.dts is None or not packet.time_base:
-            return
-        jump = 0 if self._expected_dts is None else packet.dts + self._shift - self._expected_dts
-        limit = _RESTART_S / packet.time_base
-        if jump < -limit or (self.joined and jump > limit):
-            self._shift -= jump
-            self.joined = True
-        if self._shift:
-            packet.dts += self._shift
-            packet.pts = None if packet.pts is None else packet.pts + self._shift
-        self._expected_dts = packet.dts + (packet.duration or 0)
-
-
-_RESTART_S = Fraction(1, 2)
-"""A backward jump of more than this many seconds counts as a restart. After the first restart, forward jumps count too."""
-
-
 def packets_of(
-    container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream, clock: Clock | None = None
+    container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream
 ) -> Iterator["av.Packet[Any]"]:
     """Yield the packets of a stream, followed by the empty packet that flushes its decoder.
 
     An MPEG transport or program stream may hold several recordings. If it is read from the start, the timestamps of all
     its streams are shifted onto one common timeline.
-
-    Args:
-        container: The open file.
-        stream: The video or audio stream to read.
-        clock: Shifts the timestamps of an MPEG stream as earlier releases did, in place of the common timeline. It is
-            ignored for other formats.
     """
-    if clock is None or not is_broadcast_container(container):
-        yield from (packet for _, packet in demux_with_recordings(container, stream))
-        return
-    for packet in demux_packets(container, stream):
-        clock.correct(packet)
-        yield packet
+    yield from (packet for _, packet in demux_with_recordings(container, stream))
 
 
 def frames_of(

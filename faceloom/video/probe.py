@@ -126,14 +126,6 @@ class Probe:
         """Open the file, in salvage mode if it was probed that way."""
         return open_footage(self.path, salvage=self.packets is not None)
 
-    def was_read_uncropped(self, width: float, height: float) -> bool:
-        """Return whether a dataset that stored this frame size read the file without its container's crop.
-
-        Earlier releases ignored the crop. That is assumed if the file has one, and none of its cropped frames has this
-        size.
-        """
-        return self.crop is not None and (width, height) not in {(span.width, span.height) for span in self.parts}
-
     @property
     def fps(self) -> float:
         """The median frame rate, or 0 for a single frame."""
