@@ -20,6 +20,7 @@ from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.shards.format.record import Record, SealedRecord
+from faceloom.shards.migrations import get_first_release, was_begun_with_former_angles
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.atomic_replace import UnfinishedReplacement, discard_prepared, put_in_place
 from faceloom.storage.location import AnyPath, location
@@ -280,7 +281,7 @@ class DatasetRecord(SealedRecord):
     since.
     """
     removals: tuple[TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
-    """The takedowns, and the repairs that removed samples, oldest first. Early versions recorded none."""
+    """The takedowns, and the repairs that removed samples, oldest first. The first ones may be missing."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
     :mod:`faceloom.storage.atomic_replace`.
@@ -292,7 +293,7 @@ class DatasetRecord(SealedRecord):
     restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
     """The ids of replaced rows that count again."""
     history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
-    """The changes since the dataset was first complete, oldest first. Early versions recorded none."""
+    """The changes since the dataset was first complete, oldest first. The first ones may be missing."""
     runs: tuple[LaterRun, ...] = Field((), exclude_if=lambda runs: not runs)
     """The runs that have written blocks with newer algorithms, oldest first. The other blocks are those of the run that
     began the dataset, which ``config`` and the fingerprints describe.
@@ -301,17 +302,12 @@ class DatasetRecord(SealedRecord):
     @property
     def begun_by(self) -> str:
         """The versions with whose algorithms the dataset was begun. A record does not store the exact one."""
-        return ("0.5.0 or earlier", "0.6.0", "0.7.0", "0.8.0 or later")[self._fix_level]
+        return get_first_release(self.config)
 
     @property
     def has_former_angles(self) -> bool:
-        """Whether the dataset was begun before 0.7.0, which changed how head angles are measured."""
-        return self._fix_level < 2
-
-    @property
-    def _fix_level(self) -> int:
-        """The number of releases that had changed the algorithms when the dataset was begun."""
-        return int(self.config.get("history", {}).get("fixes", 0))
+        """Whether the dataset was begun with another way of measuring head angles than the present one."""
+        return was_begun_with_former_angles(self.config)
 
     @property
     def latest_run(self) -> "LaterRun | DatasetRecord":
@@ -349,8 +345,8 @@ class DatasetRecord(SealedRecord):
     @property
     def checksum_before_history(self) -> str | None:
         """The checksum that the dataset had before the first change in ``history``, or None if no change is recorded."""
-        # Each change appends to both tuples, but `continues` may reach further back, because early versions kept no
-        # history. So the position is counted from the end.
+        # Each change appends to both tuples, but `continues` may reach further back, because the first changes may be missing
+        # from `history`. So the position is counted from the end.
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 
     @property

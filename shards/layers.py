@@ -147,12 +147,12 @@ class LayerRecord(SealedRecord):
 
         Args:
             base: The dataset's current record.
-            may_lag: Also accept a layer that was made from an earlier version of the dataset, for example before videos
+            may_lag: Also accept a layer that was made from an earlier state of the dataset, for example before videos
                 were added.
 
         Raises:
             UserError: If the record is missing or unreadable, was changed after it was written, or belongs to another
-                layer or dataset. Without ``may_lag``, also if it belongs to an earlier version of the dataset.
+                layer or dataset. Without ``may_lag``, also if it belongs to an earlier state of the dataset.
         """
         root = location(root)
         path = layer_record_path(root, layer)

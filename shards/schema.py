@@ -156,7 +156,7 @@ META_KEYS = (
 TOKENS_FROM_KEY = "face_tokens_from"
 """The key of ``meta.json`` that names the sample whose face tokens this one has, if they are not its own."""
 EYES_OPEN_KEY = "eyes_open"
-"""The key of ``meta.json`` that says whether any frame has both eyes open. Earlier releases may omit it."""
+"""The key of ``meta.json`` that says whether any frame has both eyes open. It may be absent."""
 _REQUIRED_JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 
 _BFLOAT16 = "bfloat16"

@@ -18,13 +18,13 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.array_types import Floats
 from faceloom.audit.marks.proposals import describe_mark_caveats, propose_limits_from_marks
 from faceloom.audit.marks.review_marks import ReviewMark, merge_spot_check_marks, read_marks
+from faceloom.audit.migrations import describe_omitted_angles, mask_former_angles
 from faceloom.audit.thresholds.limits import Limit, limits_under
 from faceloom.audit.thresholds.proposals import MIN_CORRECTED, propose_from_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
@@ -160,7 +160,7 @@ def calibrate(
         statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in statistics
     }
     measured_columns = {name: column[is_counted] for name, column in all_row_columns.items()}
-    is_older = _mask_older_rows(rows) & record.has_former_angles
+    is_older = mask_former_angles(rows, record)
     angle_names = HEAD_ANGLES & all_row_columns.keys() if is_older.any() else frozenset()
     all_row_columns |= {name: np.where(is_older, np.nan, all_row_columns[name]) for name in angle_names}
     columns = {name: column[is_counted] for name, column in all_row_columns.items()}
@@ -170,11 +170,7 @@ def calibrate(
     )
     notes = [*_iter_coverage_notes(ledger, calibrated, measured_columns)]
     if angle_names:
-        notes.append(
-            f"statistics of head angles leave out {pluralize(int(is_older[is_counted].sum()), 'video')} of "
-            f"{len(ledger)}, from an older version that may have measured angles differently; to use all videos, "
-            "build into a new folder with --reuse"
-        )
+        notes.append(describe_omitted_angles(int(is_older[is_counted].sum()), len(ledger)))
     if quantile is not None:
         cuts = _collect_cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
@@ -219,13 +215,6 @@ def calibrate(
         empty_message=_REVIEWS_AGREE_MESSAGE if reviewed else _NO_REVIEWS_MESSAGE,
         num_without_rule=sum(mark.table is not None and mark.lacks_rule for mark in marks),
     )
-
-
-def _mask_older_rows(rows: pa.Table) -> npt.NDArray[np.bool_]:
-    """Return a mask of the rows that an older version made. It is all false unless there are newer rows too."""
-    if MADE_BY_COLUMN not in rows.column_names or rows[MADE_BY_COLUMN].null_count == len(rows):
-        return np.zeros(len(rows), bool)
-    return np.asarray(rows[MADE_BY_COLUMN].is_null().to_numpy(), bool)
 
 
 def _omit_statistics(mark: ReviewMark, names: Collection[str], limits: Sequence[Limit]) -> ReviewMark:

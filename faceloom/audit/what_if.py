@@ -62,7 +62,7 @@ Label = tuple[str, str]
 HEAD_ANGLES = frozenset(
     {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
 )
-"""The statistics that are computed from head angles, which releases before 0.7.0 measured differently."""
+"""The statistics that are computed from head angles, which differ in a dataset that ``has_former_angles``."""
 _NUM_RULE_CODES = 256
 """The number of values that a rule's index, an int8, can take."""
 _NUM_DECISION_CODES = len(OUTCOMES) * _NUM_RULE_CODES
@@ -235,8 +235,8 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
 def iter_ledger_batches(clip_table: LedgerTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
     """Yield the ledger in batches, with the :func:`ledger_columns` and any extra columns."""
     leap_marks_field = SCHEMA.field("leap_marks")
-    # The column `leap_marks` records jumps between frames, and early versions did not write it. If a later version
-    # resumed the run, the earlier batches get a column of nulls.
+    # The column `leap_marks` records jumps between frames, and a block may lack it. If another block has it,
+    # such a batch gets a column of nulls.
     ledger_has_leap_marks = cache(lambda: leap_marks_field.name in clip_table.list_columns())
     for batch in clip_table.iter_batches([*ledger_columns(old_config), *extra_columns]):
         needs_leap_marks = leap_marks_field.name not in batch.column_names and ledger_has_leap_marks()

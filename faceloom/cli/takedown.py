@@ -49,8 +49,8 @@ _UNREACHABLE_PLACES = (
     "backups, exports that you have copied or moved, and independent builds of the same footage, unless you passed "
     "them to this command",
     "the caches of stopped data loaders, of other trainers, and of Hugging Face datasets",
-    "exports, repacks, --reuse builds and training runs that were made by an older version, or without write access "
-    "to the dataset",
+    "exports, repacks, --reuse builds and training runs that the dataset has not recorded, such as those that were made "
+    "without write access to it",
     "the archive indexes and unpacked Parquet videos on other machines, in faceloom-*/archives and "
     "faceloom-*/parquet-videos under their TMPDIR",
 )

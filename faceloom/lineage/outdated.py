@@ -82,7 +82,7 @@ def _list_takedowns_since(record: DatasetRecord, states: list[str]) -> list[Take
 
     # Go back through the changes, and collect the checksum from before each, which is a takedown's ``base``. Skip
     # repairs, which add to ``removals`` too. ``continues`` has the earlier checksums and ``history`` their causes, but
-    # the latter may be shorter, because older releases recorded none.
+    # the latter may lack the first changes.
     changes = reversed(record.history)
     for later_checksum, checksum in pairwise([record.checksum, *reversed(record.continues)]):
         if later_checksum[:ID_DIGITS] in states:
@@ -158,7 +158,7 @@ def _count_added(record: DatasetRecord, states: list[str]) -> int:
     num_added = 0
 
     # Go back through the changes. ``continues`` has the checksum from before each, and ``samples`` is the net change in
-    # the number of samples. Older releases recorded no ``history``, so that may be shorter.
+    # the number of samples. ``history`` may lack the first changes.
     for previous_checksum, change in zip(reversed(record.continues), reversed(record.history), strict=False):
         num_added += max(change.samples, 0)
         if previous_checksum[:ID_DIGITS] in states:

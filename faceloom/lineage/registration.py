@@ -55,7 +55,7 @@ def record_run(run: Path, search_paths: Sequence[Path], *, is_new: bool) -> None
 def adopt_derivatives(root: Path) -> None:
     """Add the missing links between the dataset ``root``, its repacks and the training runs on any of them.
 
-    Links are missing for what an earlier release has made, and for what was made while ``root`` could not be found.
+    Links may be missing, for example for what was made while ``root`` could not be found.
     """
     # Link each repack back to the dataset that lists it, and register the repacks of repacks with ``root`` too.
     for dataset in (family := [resolve(root), *find_repacks(root)]):

@@ -1,7 +1,7 @@
 """Read and write a training run's ``lineage.parquet``, which lists the samples that the run has used.
 
 The file also lists the training samples of the earlier runs that this one started from with ``--from``, and it outlasts
-those datasets and runs. Whatever it lacks is worked out from ``run.json``, as for a run of an earlier release.
+those datasets and runs. Whatever it lacks is worked out from ``run.json``.
 
 A dataset gets a new checksum when it grows or has a takedown, so the samples that a run saw must be worked out from the
 dataset's history. In that history, each takedown lists the blocks that it has ``rewritten``, with the hashes of the
@@ -223,7 +223,7 @@ def _iter_own_uses(record: Mapping[str, Any]) -> Iterator[tuple[DatasetUse, str,
         left_out = record.get(LEFT_OUT_KEY, {}).get(side, {})
         for state, skipped_ids in left_out.items():
             yield DatasetUse((state[:ID_DIGITS],), places, side == "data"), state, skipped_ids
-        for place in () if left_out else places:  # The first releases stored only the paths.
+        for place in () if left_out else places:  # A record may have only the paths.
             state = ""
             with suppress(*UNREADABLE):
                 state = DatasetRecord.load(place).checksum

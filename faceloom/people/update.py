@@ -34,15 +34,15 @@ from faceloom.people.clustering.strict_split import split_clusters_strictly
 from faceloom.people.decisions import apply_people_decisions, remap_may_be
 from faceloom.people.earlier_build import match_earlier_face_tracks
 from faceloom.people.face_tracks import FACE_TRACKS_CATALOGUE_TABLE, FaceTrackEmbeddings, read_face_tracks, slice_rows
-from faceloom.people.former_ids import (
+from faceloom.people.former_ids import describe_changed_ids
+from faceloom.people.ids import assign_person_ids
+from faceloom.people.migrations import (
     FORMER_IDS_COLUMN,
-    describe_changed_ids,
     has_former_ids,
     list_ids_to_remember,
     mask_dropped_people,
     remember_former_ids,
 )
-from faceloom.people.ids import assign_person_ids
 from faceloom.people.overwritten import find_overwritten_face_tracks
 from faceloom.people.state import are_people_outdated, get_max_distance, read_or_start_over
 from faceloom.runtime.tasks import map_tasks

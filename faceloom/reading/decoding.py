@@ -9,7 +9,7 @@ The two are told apart by their landmarks. A dataset stores them quantised, and 
 footage, so they must be mapped into the sample's crop. An export stores float32 landmarks, which are returned as they
 are.
 
-The decoded ``pose`` has one convention for all samples. Those of older versions are fitted again from their landmarks.
+The decoded ``pose`` has one convention for all samples. One that is stored in another is fitted again.
 """
 
 import difflib

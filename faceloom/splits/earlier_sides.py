@@ -39,7 +39,7 @@ def find_earlier_sides(root: Path, out: Path, split: str) -> tuple[pa.Table, pa.
     """Return the sides of the split named ``split`` that the dataset ``root`` has stored, or that the repacks beside
     ``out`` show.
 
-    The repacks are needed because released versions stored no sides, and neither does a user who may only read the
+    The repacks are needed because the sides may not have been stored, as by a user who may only read the
     dataset. A neighbouring repack of unrelated footage does no harm, because none of its ids occur in ``root``. But ids
     derive from the names of videos, so a video that was overwritten since the repack has the old ids, perhaps for
     another face. Such ids get no side from the repack.

@@ -173,7 +173,7 @@ def _find_lookalikes(samples: SampleSet, held_out: SampleSet) -> set[str] | None
 def _identify_files(rows: pa.Table, other_rows: pa.Table) -> pa.Array:
     """Return a text for each row of both tables that is equal for the rows of identical files.
 
-    Early versions stored no checksums, so their files are identified by name.
+    A file without a checksum is identified by its name.
     """
     all_rows = pa.concat_tables(
         table.select(["dataset", "source_key", "file_checksum"]) for table in (rows, other_rows)

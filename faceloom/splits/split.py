@@ -218,8 +218,8 @@ def _split_groups(
     # A video that was overwritten, for example with a trimmed version, must not bring a trained face into the held-out
     # half.
     was_trained |= (np.bincount(group_of_key, np.asarray(pc.is_in(keys, uncertain_keys))) > 0) & ~was_held
-    # Shuffle the groups, starting from the order of their first samples. Released versions do the same, so a dataset
-    # and a seed still give the split that they gave then, if nobody has a lookalike.
+    # Shuffle the groups, starting from the order of their first samples. Changing this order would change the
+    # split that a dataset and a seed give.
     order = pa.array(identities.group[identities.chosen]).unique().to_numpy()
     order = order[permutation(len(order), "hold out", seed)]
 

@@ -50,7 +50,7 @@ class Request:
     def digest(self) -> str:
         """A hash by which a repetition of the request is recognised. It does not depend on the order of the names."""
         name_lists = [sorted(names) for names in (self.sources, self.persons, self.licences, self.same_person)]
-        # Released versions hashed no list of tracks. Leave an empty one out, so that their receipts still match.
+        # Receipts store this hash, so it must not change: the list of tracks is part of it only if it is not empty.
         name_lists += [sorted(self.tracks)] if self.tracks else []
         return hashlib.sha256(json.dumps(name_lists).encode()).hexdigest()
 

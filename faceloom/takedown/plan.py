@@ -31,8 +31,9 @@ from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_vid
 from faceloom.takedown.erasure.decisions import find_remaining_decisions
 from faceloom.takedown.erasure.layer_blocks import find_stray_blocks
 from faceloom.takedown.findings import DatasetFindings, Findings, Request
-from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
-from faceloom.takedown.search.contents import recover_content_keys
+from faceloom.takedown.ledger import read_ledger
+from faceloom.takedown.migrations import add_recovered_content_keys
+from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_doubtful_tracks
 from faceloom.takedown.search.gaps import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
 from faceloom.takedown.search.identity import spare_colliding_tracks
@@ -98,7 +99,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     ]
     taken_before = _join_repeated_keys(request, same_request_receipts, receipts_by_dataset, original_indices)
     if not request:
-        taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
+        taken_before = add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
 
     # Choose what the request names, and then the same tracks in other builds, their copies, and the replaced rows.
     refuse_ambiguous_people(ledger, roots, request.persons)
@@ -318,35 +319,6 @@ def _join_repeated_keys(
     return _join_keys(original_receipts if request and original_indices else repeated_receipts)
 
 
-def _add_recovered_content_keys(
-    taken_before: TakedownKeys,
-    roots: Sequence[Path],
-    receipts_by_dataset: Sequence[Sequence[Receipt]],
-    ledger: pa.Table,
-    derived: Collection[Path],
-) -> TakedownKeys:
-    """Return the keys of earlier takedowns, plus the content keys that the receipts of released versions lack.
-
-    Content keys identify a video by its checksum. A receipt of a released version has None in ``complete``.
-
-    Nothing is added if a licence was taken down: ``sources.parquet`` does not say why a source was removed, and such
-    footage may come back with another licence.
-
-    Args:
-        ledger: The rows of all datasets, with the index of each row's dataset in ``root``.
-        derived: The datasets that the user did not name. They are skipped.
-    """
-    if taken_before.knows("licence"):
-        return taken_before
-    for dataset_index, root in enumerate(roots):
-        if root not in derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
-            remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
-            taken_before = TakedownKeys.join(
-                [taken_before, TakedownKeys(frozenset(recover_content_keys(root, remaining_rows)))]
-            )
-    return taken_before
-
-
 def _join_keys(receipts: Sequence[Receipt]) -> TakedownKeys:
     """Return the union of the receipts' keys, with the keys enabled again that the prefix :data:`SPARED` disables."""
     joined = TakedownKeys.of(receipts)
@@ -485,8 +457,8 @@ def _find_analysis_to_remove(
 ) -> ClipIdsByBlock:
     """Return the entries of one dataset that lose their stored analysis.
 
-    A source that loses anything loses its whole analysis. Old versions left the analysis in place, so in the survey's
-    ``uncleaned`` blocks, the sources that earlier takedowns have affected lose theirs too.
+    A source that loses anything loses its whole analysis. In the survey's ``uncleaned`` blocks, as after a backup was
+    restored, the sources that earlier takedowns have affected lose theirs too.
 
     Args:
         in_dataset: A filter for the dataset's ledger rows.

@@ -71,9 +71,7 @@ class TakedownSurvey:
         }
         """The blocks of which earlier takedowns have rewritten a file."""
         self._cleaned_time = 0.0
-        """The time at which the last takedown ended, if it rewrote the analysis, and otherwise 0. Old versions did not
-        clean the analysis.
-        """
+        """The time at which the last takedown ended, if it rewrote the analysis, and otherwise 0."""
         if receipts and any(file.startswith(f"{ANALYSIS_FOLDER}/") for file in receipts[-1].files):
             self._cleaned_time = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
 

@@ -73,7 +73,7 @@ def erase_blocks(root: Path, blocks: Collection[int]) -> None:
 def remove_stale_volumes(root: Path, record: DatasetRecord) -> None:
     """Delete each catalogue file that may hold rows which its blocks no longer have.
 
-    Such a file may be half-written, restored from a backup, or left by an old version. A volume is kept only if it is
+    Such a file may be half-written, restored from a backup, or left over. A volume is kept only if it is
     the only file for its table and blocks, and the ledger's volume for these blocks agrees with ``record``. Every file
     that is not a volume is deleted too, because nothing says which blocks it covers.
     """

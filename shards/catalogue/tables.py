@@ -445,7 +445,7 @@ def _warn_of_damage(path: str, error: str) -> None:
 def concat_volume(volume: CatalogueVolume, tables: Sequence[pa.Table]) -> pa.Table:
     """Concatenate the tables of a volume's blocks, and add a header that says how to split them again.
 
-    Blocks of an older version may lack columns. So the header lists the distinct sets of columns (``layouts``), and
+    Some blocks may lack columns. So the header lists the distinct sets of columns (``layouts``), and
     which of them each block has (``layout``).
     """
     block_columns = [tuple(table.column_names) for table in tables]

@@ -84,8 +84,7 @@ def forget_lost_files(root: Path, name: str) -> list[str]:
 
 
 def update_inventory(root: Path) -> None:
-    """Add every required file that the dataset has now to its inventory. A killed run or an older version may have left
-    some out.
+    """Add every required file that the dataset has now to its inventory. A killed run may have left some out.
 
     This also updates the number of decisions, and whether people were chosen.
     """

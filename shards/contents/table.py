@@ -229,7 +229,7 @@ class SampleTable:
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:
-        """The ledger's columns by name: those of its first block, those that older versions lack, and ``part``."""
+        """The ledger's columns by name: those of its first block, those that a block may lack, and ``part``."""
         first_block_fields = (
             field for _, rows in iter_ledger_fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema
         )

@@ -64,10 +64,10 @@ class ClipShardList(SealedRecord):
     """For each volume (a group of consecutive blocks of the dataset), a hash of what it was packed from. An update uses
     it to find what has changed.
     """
-    # An empty value is not written, so that a file from before this field keeps its bytes and its checksum.
+    # An empty value is not written, so that a file without this field keeps its bytes and its checksum.
     origins: dict[str, LicenceCounts] = Field({}, exclude_if=lambda origins: not origins)
-    """The licence counts of each volume, for the dataset card. It is empty if the export was begun by a version from
-    before this field, whose exported samples do not state their licence.
+    """The licence counts of each volume, for the dataset card. It is empty if the exported samples do not state
+    their licence.
     """
 
 

@@ -7,13 +7,12 @@ killed process never makes one look lost.
 """
 
 import io
-import json
 import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated, BinaryIO
@@ -25,7 +24,8 @@ from pydantic import Field, StringConstraints
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.messages.commands import quote_path
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, block_name
+from faceloom.shards.dataset import RECORD_NAME, block_name
+from faceloom.shards.format.migrations import infer_inventory
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.column_ranges import fetch_columns
 from faceloom.storage.read_cache import cacheable_read, read_cache
@@ -119,7 +119,9 @@ def read_inventory(root: Path) -> Inventory:
         UserError: If the inventory is damaged or cannot be read.
     """
     data = _read_if_exists(root, INVENTORY_NAME)
-    return _infer_inventory(root) if data is None else _parse_inventory(data, root / INVENTORY_NAME)
+    if data is None:
+        return Inventory(*infer_inventory(root, partial(_read_if_exists, root)))
+    return _parse_inventory(data, root / INVENTORY_NAME)
 
 
 def add_to_inventory(
@@ -338,32 +340,3 @@ def _abbreviate_blocks(files: frozenset[str]) -> Iterator[str]:
     for (folder, _), run in groupby(enumerate(blocks), lambda item: (item[1][0], item[1][1] - item[0])):
         numbers = [block for _, (_, block) in run]
         yield f"{folder}/part-{{{numbers[0]:05d}..{numbers[-1]:05d}}}.parquet"
-
-
-def _infer_inventory(root: Path) -> Inventory:
-    """Infer the inventory of a dataset that has none, such as a build of version 0.1.0.
-
-    A build whose ``prompts.json`` says that it has described its samples must have the files that its settings produce.
-    Any other dataset gets an empty inventory.
-    """
-    try:
-        if not json.loads(_read_if_exists(root, "prompts.json") or b"{}").get("described"):
-            return Inventory()
-        record = DatasetRecord.from_bytes(_read_if_exists(root, RECORD_NAME) or b"", root / RECORD_NAME, "")
-    except ValueError, AttributeError, UserError:  # The readers of these files report the damage.
-        return Inventory()
-    nonempty_blocks = [file.part for file in record.shards if file.samples]
-    # `continues` is non-empty if the dataset has changed since it was first complete. Blocks that were added later may
-    # be waiting for their captions, so only the first is required then.
-    files = {
-        f"captions/{block_name(block)}.parquet"
-        for block in (nonempty_blocks[:1] if record.continues else nonempty_blocks)
-    }
-
-    # `people.find` makes a build identify people, and `people.photos` is set if `--person` chose among them by photos.
-    # With `copies.keep=best`, a build lists the near-duplicates.
-    people_config = record.config.get("people", {})
-    files |= {"prompts.json", "people.parquet"} if people_config.get("find") else {"prompts.json"}
-    if record.config.get("copies", {}).get("keep") == "best":
-        files.add("copies.parquet")
-    return Inventory(frozenset(files), True if people_config.get("photos") else None)

@@ -14,7 +14,6 @@ from pathlib import Path
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path, read_holder
 from faceloom.shards.dataset import TRIAL_FOLDER
-from faceloom.shards.layers import layer_names
 
 _TAKEDOWN_COMMAND = "takedown"
 
@@ -37,10 +36,7 @@ def lease_for_takedown(root: Path) -> Iterator[None]:
     """Keep all writers away from the dataset during the ``with`` block. Raise :class:`UserError` if one is at work."""
     with ExitStack() as stack:
         stack.enter_context(lease_for_writing(root, _TAKEDOWN_COMMAND))
-        # Writers of earlier versions do not check the main lease for a takedown. To keep them out, take the lease of
-        # every layer, even if its lease file does not exist yet.
-        share_paths = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
-        for path in sorted(share_paths):
+        for path in sorted(root.glob(lease_path(root, "*").name)):
             stack.enter_context(Lease(path, _TAKEDOWN_COMMAND))
 
         # The trial folder is a nested dataset of a few videos, from which a run's cost is estimated. It has a lease of

@@ -1,4 +1,4 @@
-"""Define the ledger columns that older versions of Faceloom did not write. Readers see them as null in such ledgers.
+"""Define the ledger columns that a block may lack. Readers see them as null in such a block.
 
 A *cut* is a span that a reviewer has chosen to become a sample.
 """
@@ -62,7 +62,7 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with", MADE_BY_COLUMN), pa.string()),
     }
 )
-"""The names and types of the columns that older ledgers may lack. ``docs/reference/format.md`` describes the ledger's
+"""The names and types of the columns that a block may lack. ``docs/reference/format.md`` describes the ledger's
 columns, and ``docs/reference/rules.md`` the statistics, which are the measured numbers that the rules judge.
 """
 

@@ -55,7 +55,7 @@ def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
     """Make the names of sources, or the ids of their manifest entries, unique across builds by appending each source's
     checksum.
 
-    A separate audio file is not part of the identity. Ledgers of early versions have no checksums. A row without one is
+    A separate audio file is not part of the identity. A ledger may have no checksums. A row without one is
     assumed to be the same source as the first row that has the same name and a checksum, and gets that checksum. A
     row's result thus depends on the other rows, so the results of separate calls are not comparable.
     """

@@ -23,6 +23,7 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import AUDIT_NAME, DATASET_FOLDER
 from faceloom.shards.format.dataset_path import lacks_file
 from faceloom.shards.format.inventory import has_file, read_inventory
+from faceloom.shards.format.migrations import is_in_later_step
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system
 from faceloom.storage.versions import read_change_stamps
@@ -30,10 +31,6 @@ from faceloom.storage.versions import read_change_stamps
 BUILD_JOB_NAME = "build"
 _ANY_CHECKSUM = "any"
 """The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
-_LATER_STEPS = ("choosing stills", "exporting", "writing the audit page")
-"""The values of ``step`` in a job's state for the steps that follow the last steps. Release 0.7.0 left ``whole`` at
-None during these, so in its job files only ``step`` shows that the dataset may be read.
-"""
 _COPIES_FILE = "copies.parquet"
 """Written by the step that looks for near-duplicates."""
 _SOURCES_FILE = "sources.parquet"
@@ -92,7 +89,7 @@ class BuildJob(JobLease):
 
 def _has_ended_last_steps(state: Mapping[str, Any]) -> bool:
     """Return whether the state of a build's job shows that its last steps are done."""
-    return state.get("whole") == _ANY_CHECKSUM or state.get("step") in _LATER_STEPS
+    return state.get("whole") == _ANY_CHECKSUM or is_in_later_step(state)
 
 
 def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> AbstractContextManager[object]:
@@ -114,7 +111,7 @@ def get_measure_job_name(measure: str) -> str:
 
 
 def was_left_unfinished(dataset: Path) -> bool:
-    """Return whether an earlier release, which recorded no job, stopped the build of a complete dataset after curation.
+    """Return whether the build of a complete dataset was stopped after curation, judging by its files instead of its job.
 
     This can be detected only for a first build with ``copies.keep=best``, which searches for near-duplicates before it
     finishes. Such a build counts as stopped if it has no audit page, and the result of that search is neither stored

@@ -52,7 +52,7 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
 def list_visible_columns(table: SampleTable, sql: str = "") -> list[str]:
     """Return the columns that an SQL text may see.
 
-    ``*`` keeps the meaning that it had in released versions, so the columns for the prompt and for why a sample is left
+    Users' queries rely on what ``*`` selects, so the columns for the prompt and for why a sample is left
     out exist only if the text names them. The columns about people exist only once people have been identified.
 
     Raises:

@@ -353,8 +353,8 @@ def _classify_pose(yaw: Floats, pitch: Floats, is_older: npt.NDArray[np.bool_]) 
     """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down.
 
     Args:
-        is_older: Marks the samples from before 0.7.0 in a dataset that a later version has continued. That release
-            changed how head angles are measured, so these samples get classes of their own, such as "turned (older)".
+        is_older: Marks the samples whose head angles were measured in another way than those of the dataset's later
+            runs. These samples get classes of their own, such as "turned (older)".
     """
     cases = {
         UNKNOWN: np.isnan(yaw),

@@ -116,7 +116,7 @@ class DatasetFiles:
             FetchError: If the file is missing.
             OSError: If the storage cannot be reached, or refuses the request.
         """
-        # Keep one file system per process. Connections do not survive a fork, and older versions of fsspec would make
+        # Keep one file system per process. Connections do not survive a fork, and some versions of fsspec would make
         # new ones for every thread.
         if (process := os.getpid()) not in self._connections:
             self._connections[process] = file_system(self.root)

@@ -184,7 +184,7 @@ def _make_successor_record(
         for block in range(num_blocks)
     )
 
-    # A training run that began on an earlier version can continue only if its blocks have the same tars, apart from
+    # A training run that began on an earlier state can continue only if its blocks have the same tars, apart from
     # gaps.
     blocks_without_gaps = outcomes_by_block.keys() - {gap.part for gap in gaps}
     num_compatible_blocks = min(

@@ -227,7 +227,7 @@ def read_record(root: Path, block: int, ledger: str | None = None) -> AnalysisRe
     if record.ledger != (ledger or hash_bytes(_read_file(ledger_path(root, block), block))):
         raise AnalysisError(
             f"{path} does not match the ledger file {ledger_path(root, block)}: it belongs to another dataset or "
-            f"block, or an older version of Faceloom ran a takedown; {remedy}"
+            f"block, or a takedown left it unchanged; {remedy}"
         )
     return record
 

@@ -220,12 +220,11 @@ def get_chosen_split_ids(people: pa.Table) -> set[str]:
 
 
 def get_former_face_tracks(people: pa.Table) -> dict[str, list[str]] | None:
-    """Map each person id from an earlier release to the ids of the face tracks that have since moved to another person.
+    """Map each former person id to the ids of the face tracks that have moved from it to another person.
 
-    Earlier releases clustered faces less strictly, so clustering such a dataset again may split a person. The user
-    still knows these face tracks under the old id, so a takedown of that id must remove them too.
+    The user still knows these face tracks under that id, so a takedown of it must remove them too.
 
-    The result is None unless the table was clustered again from the ids of such a release.
+    The result is None unless the table records former ids; see ``faceloom/people/migrations.py``.
     """
     stored_text = _get_metadata(people).get(_FORMER_FACE_TRACKS_KEY)
     return None if stored_text is None else dict(json.loads(stored_text))

@@ -1,7 +1,7 @@
 """Read and write ``prompts.json``, which stores the options from which a build makes its captions and prompts.
 
-The file is not covered by the dataset's checksum. A dataset that ``curate`` made, or whose build was begun by a version
-from before this file, has none. The file is *lost* if it is missing although the inventory names it.
+The file is not covered by the dataset's checksum. A dataset may have none, as when ``curate`` made it.
+The file is *lost* if it is missing although the inventory names it.
 
 A *caption* says what a sample shows. A *prompt* is the text that a trainer gets: the caption with the trigger word.
 """

@@ -98,7 +98,7 @@ class Receipt(SealedRecord):
     removed_decisions: tuple[str, ...] = Field((), exclude_if=lambda ids: not ids)
     """The random ids of these decisions, by which the removed ones are kept from coming back."""
     complete: bool | None = Field(None, exclude_if=lambda complete: complete is None)
-    """Whether the command ended with nothing in ``left``. It is None in receipts from before this field."""
+    """Whether the command ended with nothing in ``left``. It is None if that was not recorded."""
     left: Mapping[str, int] = Field({}, exclude_if=lambda left: not left)
     """The counts of what keeps the takedown from being complete, under these keys:
 
@@ -244,7 +244,7 @@ class TakedownKeys:
         """Return whether anything was taken down from a video that is known only by its path, such as the driving video
         of a pair.
 
-        Footage moves, and the receipts of early versions name no files. So a path also matches if it ends with the key
+        Footage moves, and a receipt may name no files. So a path also matches if it ends with the key
         of a source that was taken down, with or without its extension.
 
         Args:

@@ -31,7 +31,7 @@ COLUMNS = ("copy_of", "person_group")
 """The columns that are joined to the ledger."""
 CHECKSUM_COLUMNS = ("file_checksum", "copy_of_checksum")
 """Two further columns, with the checksums of the videos that ``clip_id`` and ``copy_of`` come from. They are needed
-because two builds may give one id to manifest entries of different videos. Earlier versions did not write them.
+because two builds may give one id to manifest entries of different videos. A table may lack them.
 """
 
 

@@ -5,7 +5,7 @@ They lie in ``signatures/part-NNNNN.parquet``, one file per block, and take abou
 at regular times, called *looks*. It describes only the face, so that it survives whatever is done to the image around
 it.
 
-Readers of samples do not need signatures, and datasets of earlier releases have none.
+Readers of samples do not need signatures, and a dataset may have none.
 """
 
 import io

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.errors import UserError
 from faceloom.shards.format.inventory import open_if_exists
+from faceloom.shards.migrations import OPTIONAL_SOURCE_COLUMNS
 
 SOURCES_NAME = "sources.parquet"
 _HASH_BATCH_ROWS = 16_384
@@ -84,10 +85,9 @@ def read_sources(root: Path) -> pa.Table:
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             stored_table = file.read(use_threads=False)
 
-        # Older versions did not write these columns.
         missing_columns = {
             name: pa.nulls(len(stored_table))
-            for name in ("missing", "list", "unread_photos")
+            for name in OPTIONAL_SOURCE_COLUMNS
             if name not in stored_table.column_names
         }
         return with_columns(stored_table, **missing_columns).cast(SCHEMA)

@@ -1,6 +1,6 @@
 """Read the checksums of source files from the stored analysis.
 
-They are needed because the ledgers of older versions have no checksums.
+They stand in for the column ``file_checksum`` where a ledger lacks it, or is damaged.
 """
 
 from collections.abc import Sequence

@@ -70,7 +70,7 @@ def read_table_uses(root: Path) -> list[TableUse]:
 def format_join_command(root: Path, name: str) -> str:
     """Return the command that joins the table ``measures/<name>`` again.
 
-    If the table's path is not known, as with a table that an earlier version has joined, the command has ``FILE``.
+    If the table's path was not recorded, the command has ``FILE``.
     """
     use = TableUse(command="measure", path="FILE", blocks=0, name=name, options=("--skip-unknown",))
     with suppress(UserError, OSError):  # `verify` reports damage.

@@ -22,7 +22,7 @@ from faceloom.curation.run import Runner
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.people.former_ids import has_former_ids
+from faceloom.people.migrations import has_former_ids
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision

@@ -72,7 +72,8 @@ from faceloom.record_types import Row
 from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import TakedownKeys, read_receipts, read_takedown_keys, refuse_put_back
+from faceloom.shards.side_tables.migrations import has_receipts_without_files
+from faceloom.shards.side_tables.receipts import read_takedown_keys, refuse_put_back
 from faceloom.video.errors import SourceChangedError
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
@@ -154,12 +155,9 @@ def write_sheets(
     taken_down = read_takedown_keys(dataset)
     blocks = [rows_by_id.get(row["clip_id"], {}).get("part") for row in ledger_rows]
 
-    # The receipts of early versions name no files, so `may_show` cannot tell which sources have lost somebody. With
-    # such a receipt, withhold the frames of every row for which a stretch is drawn, as its video may have lost a
-    # sample.
-    has_vague_receipts = not all(
-        TakedownKeys.of([receipt]).knows("file") for receipt in read_receipts(dataset) if receipt.keys
-    )
+    # If a receipt does not say which sources have lost somebody, withhold the frames of every row for which a stretch
+    # is drawn, as its video may have lost a sample.
+    has_vague_receipts = has_receipts_without_files(dataset)
     unavailable_notes = []
     requests = []
     for row, block, source, stretches in zip(
@@ -333,7 +331,7 @@ def _find_cuts_to_show(
 
     Args:
         shots: The face tracks of each shot.
-        row: The video's ledger row. If it is from an earlier release and has no stretches, all cuts are returned.
+        row: The video's ledger row. If it has no stretches, all cuts are returned.
     """
     if not (stretch or row.get("stretches")):
         return find_cuts(

@@ -57,6 +57,7 @@ from faceloom.takedown.erasure.layer_blocks import load_usable_layers
 from faceloom.takedown.erasure.temporaries import remove_all_temporaries
 from faceloom.takedown.findings import DatasetFindings, Request
 from faceloom.takedown.links import AffectedFiles, find_links, is_left
+from faceloom.takedown.migrations import is_early_receipt
 from faceloom.takedown.plan import find, surely_lacks
 from faceloom.takedown.takedown import take_down
 
@@ -301,8 +302,6 @@ class TakedownPlan:
     def _finalise_receipts(self) -> Iterator[tuple[Path, str]]:
         """Record in the takedown's receipts what was checked and what is left. Yield the dataset and path of each
         changed one.
-
-        The receipts of released versions, which have no such fields, do not change.
         """
         unresolved_counts = self.count_unresolved()
         unreached_paths = {resolve(derivative.path) for derivative in self.left}
@@ -327,7 +326,7 @@ class TakedownPlan:
                     # left.
                     if receipt.request == self._request.digest or not unresolved_counts:
                         update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
-                if receipt.complete is not None and (updated_receipt := receipt.model_copy(update=update)) != receipt:
+                if not is_early_receipt(receipt) and (updated_receipt := receipt.model_copy(update=update)) != receipt:
                     updated_receipt.write(root / RECEIPTS_FOLDER / receipt.name)
                     yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
 
@@ -496,7 +495,7 @@ def _remove_archive_indexes() -> None:
     fails.
 
     The indexes of archives that seem unrelated are deleted too. An index holds the names of an archive's members and
-    the contents of some, and may describe an earlier version of the archive, or an archive of captions.
+    the contents of some, and may describe what the archive held before, or an archive of captions.
     """
     try:
         remove_indexes()

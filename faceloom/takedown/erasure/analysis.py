@@ -98,7 +98,7 @@ def _find_stored_entries(root: Path, block: tuple[int, set[str]]) -> set[str]:
 def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
     """Check the analysis of the survey's suspect blocks, and delete the files that no intact record vouches for.
 
-    Such a file may show anybody. It was left by a killed run or by an older version's takedown, is damaged, or comes
+    Such a file may show anybody. It was left by a killed run or by an earlier takedown, is damaged, or comes
     from another dataset. A block whose record or one of whose listed tables fails the check loses its whole analysis,
     and is erased from the catalogue. An intact table of export checksums, which no record lists, stays if its block is
     intact. Temporary files are deleted too.

@@ -7,8 +7,8 @@ A takedown rewrites a block without the rows that it removes, and checks what it
 two kinds of *stray* blocks:
 
 - A block of a layer whose record is missing or unusable, unless its files show that it holds only samples that stay.
-- A block with a sample that the ledger no longer has. A backup may have brought it back, or an earlier version of
-  Faceloom may have missed it while the layer had no record.
+- A block with a sample that the ledger no longer has. A backup may have brought it back, or an earlier takedown
+  may have missed it while the layer had no record.
 
 Deleting a block loses no more than computing time, because the command that made the layer computes it again.
 """

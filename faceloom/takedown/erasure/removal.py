@@ -200,8 +200,8 @@ def _convert_to_user_errors(root: Path) -> Iterator[None]:
 def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
     """Delete the data that belongs to no ledger row, because it cannot be told apart from what is taken down.
 
-    Interrupted runs leave such files, and released versions also wrote captions for samples that were taken down
-    meanwhile. Stale catalogue volumes and any analysis that cannot be trusted are deleted too.
+    Interrupted runs leave such files, and there may be captions of samples that were taken down while they were being
+    described. Stale catalogue volumes and any analysis that cannot be trusted are deleted too.
 
     Args:
         survey: Says which files need not be read. Without it, no file is trusted.

@@ -5,7 +5,6 @@ error page.
 """
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -13,7 +12,6 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.shards.side_tables.receipts import TakedownKeys, make_content_keys
-from faceloom.shards.side_tables.sources import hash_sources, read_sources
 from faceloom.takedown.rows import join_columns, mask_equal, mask_same_id, qualify_names
 
 
@@ -81,26 +79,6 @@ def list_content_keys(
         .to_pylist()
     ):
         yield from make_content_keys(video["checksum"], video["name_distinct"] if video["stays"] else ())
-
-
-def recover_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
-    """Yield the content keys that the receipts of released versions lack, as far as ``sources.parquet`` has the
-    checksums.
-
-    Args:
-        ledger: The rows that stay in the dataset ``root``.
-    """
-    # ``sources.parquet`` has a row for each source, with a hash of its name in ``source``. If a takedown has removed
-    # entries of it, ``taken_down`` holds the checksums of its files, separated by spaces. What follows a ``+`` in a
-    # checksum belongs to a separate audio file.
-    if not len(affected_sources := read_sources(root).filter(pc.field("taken_down").is_valid())):
-        return
-    source_hashes = hash_sources(ledger)
-    source_names = qualify_names(ledger, "source_key")
-    for row in affected_sources.to_pylist():
-        for checksum in {stored_checksum.partition("+")[0] for stored_checksum in row["taken_down"].split()}:
-            is_same_video = (source_hashes == np.uint64(row["source"])) | mask_equal(ledger["file_checksum"], checksum)
-            yield from make_content_keys(checksum, source_names.filter(is_same_video).unique().to_pylist())
 
 
 def find_aliased_rows(rows: pa.Table, taken_down: TakedownKeys) -> pa.Table:

@@ -38,7 +38,7 @@ def look_up_relations(ledger: pa.Table, relations: Sequence[pa.Table]) -> pa.Tab
     )
     by_identity = pc.index_in(identities[: len(ledger)], identities[len(ledger) :])
 
-    # The relations of earlier versions have no checksums, so they apply to every track with their id.
+    # A relation without a checksum applies to every track with its id.
     unchecked_ids = null_where(all_relations["file_checksum"].is_valid(), all_relations["clip_id"])
     return all_relations.take(pc.coalesce(by_identity, pc.index_in(get_track_ids(ledger), unchecked_ids)))
 

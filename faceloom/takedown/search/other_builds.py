@@ -28,9 +28,8 @@ from faceloom.people.overlaps import (
     find_crossing_face_tracks,
     pair_face_tracks,
 )
-from faceloom.shards.format.source_identity import strip_audio_checksums
+from faceloom.shards.side_tables.migrations import fill_in_checksums
 from faceloom.shards.side_tables.receipts import Receipt, key_of
-from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
 from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom.takedown.survey import TakedownSurvey
 
@@ -177,13 +176,8 @@ class CrossBuildMatcher:
 
         The table must hold all face tracks of its entries, so that crossings can be found.
         """
-        checksums = self._find_file_checksums(dataset_index, face_tracks)
-
-        # Older versions stored the checksums only in the analysis.
-        if older_blocks := face_tracks["part"].filter(checksums.is_null()).unique().to_pylist():
-            stored_checksums = read_stored_checksums(self._surveys[dataset_index].root, older_blocks)
-            stored_indices = pc.index_in(face_tracks["clip_id"], stored_checksums["clip_id"])
-            checksums = pc.coalesce(checksums, strip_audio_checksums(stored_checksums["source"]).take(stored_indices))
+        root = self._surveys[dataset_index].root
+        checksums = fill_in_checksums(root, face_tracks, self._find_file_checksums(dataset_index, face_tracks))
         source = _hash_names(qualify_names(face_tracks, "source_key"))
         seat = _hash_names(join_columns(face_tracks, "clip_id", "lane"))
         return with_columns(

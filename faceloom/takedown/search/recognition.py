@@ -37,7 +37,8 @@ from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_rev
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.whole_files import parquet_sources
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack, group_face_tracks_by_video
-from faceloom.takedown.rows import qualify_names
+from faceloom.takedown.migrations import mask_doubts_without_marks
+from faceloom.takedown.rows import expand_to_same_value, mask_among
 from faceloom.takedown.search.other_builds import (
     DOUBT_MARK,
     LIKELY_MATCH,
@@ -130,15 +131,15 @@ def recognise_people(
         for name in names
     }
     is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
-    is_named |= _expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
+    is_named |= expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
     is_listed = np.concatenate(
         [
-            _mask_among(videos.add_video_numbers(table["track"], table, index), listed_tracks)
+            mask_among(videos.add_video_numbers(table["track"], table, index), listed_tracks)
             for index, table in enumerate(tables)
         ]
     )
     # Another build of the footage may have the same face tracks under another person id.
-    is_requested = _expand_to_same_value(face_track_names, is_named | is_listed)
+    is_requested = expand_to_same_value(face_track_names, is_named | is_listed)
     is_theirs = is_requested | mask_earlier("lane")
     # The column ``sure`` rates the comparison of faces. No comparison was needed if the people have just one face
     # track, or for a track that the user's list names, so these count as sure below.
@@ -148,19 +149,16 @@ def recognise_people(
 
     # Doubt the other face tracks of everybody who has one of these face tracks, or a likely match of one.
     was_doubtful = mask_earlier("doubtful")
-    is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
-    if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
-        # The receipts have face tracks but no marks, so they come from a released version.
-        is_stand_in = _find_stand_in_face_tracks(tables, is_theirs, taken_down_tracks, earlier_keys)
-        is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
+    is_doubtful = expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
+    is_doubtful |= mask_doubts_without_marks(tables, is_theirs, was_doubtful, taken_down_tracks, earlier_keys)
     is_doubtful |= _mask_linked_by_may_be(people, is_named)
 
     # Follow the doubts into other builds. A face track that overlaps a mark of the person (its grade is above 0) leaves
     # no mark of doubt. Two builds may split the shots differently, so marks made from matches would spread the doubt
     # from shot to shot.
-    leaves_mark = _expand_to_same_value(face_track_names, is_doubtful) & ~is_theirs & (grades == 0)
+    leaves_mark = expand_to_same_value(face_track_names, is_doubtful) & ~is_theirs & (grades == 0)
     is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
-    is_doubtful = _expand_to_same_value(face_track_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
+    is_doubtful = expand_to_same_value(face_track_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
 
     is_sure = np.asarray(people["sure"]) | is_listed | is_only_face_track
     recognised = _split_by_dataset(tables, is_theirs, is_doubtful, is_sure)
@@ -192,10 +190,10 @@ def _mask_linked_by_may_be(people: pa.Table, is_named: Flags) -> Flags:
         is_named: A mask of the requested people's face tracks.
     """
     may_be_lists = people["may_be"].combine_chunks()
-    is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
+    is_named_person = mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
     is_linked = np.zeros(len(people), bool)
     is_linked[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
-    return is_linked | _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
+    return is_linked | mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
 
 
 def _split_by_dataset(
@@ -226,31 +224,6 @@ def add_face_track_names(people: pa.Table) -> pa.Table:
     :func:`make_face_track_keys`.
     """
     return people.append_column("name", make_face_track_keys(people))
-
-
-def _find_stand_in_face_tracks(
-    tables: Sequence[pa.Table], is_theirs: Flags, taken_down_tracks: Sequence[pa.Array], earlier_keys: TakedownKeys
-) -> Flags:
-    """Return a mask of the face tracks that stand in for the person's, for receipts of released versions, which have no
-    marks.
-
-    These are the face tracks of the tracks that such receipts remove from a closed source in which no face track was
-    recognised as the person's.
-
-    Args:
-        tables: The face tracks of each dataset.
-        is_theirs: A mask of the recognised face tracks, over all tables in order. The result has the same layout.
-        taken_down_tracks: For each dataset, the tracks that the receipts remove.
-    """
-    masks = []
-    for table, tracks, is_theirs_here in zip(
-        tables, taken_down_tracks, split_by_tables(tables, is_theirs), strict=True
-    ):
-        sources = qualify_names(table, "source_key")
-        is_stand_in = _mask_among(table["track"], tracks) & ~_expand_to_same_value(sources, is_theirs_here)
-        is_stand_in[is_stand_in.copy()] = earlier_keys.among("closed", sources.filter(is_stand_in))
-        masks.append(is_stand_in)
-    return np.concatenate(masks)
 
 
 def _find_common_may_be(face_tracks: pa.Table) -> pa.Array:
@@ -343,28 +316,18 @@ def _mask_person_face_tracks(people: pa.Table, name: str, earlier_keys: Takedown
     # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
     # mistaken for them.
     person_ids = find_people_by_name(people, name, include_former=key_of("person", name) not in earlier_keys.keys)
-    is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
+    is_theirs = mask_among(people["person"], pa.array(person_ids, pa.string()))
 
-    # An id from an earlier release may have lost face tracks when the faces were clustered again, and the table's
+    # A former id has lost face tracks when the faces were clustered again, and the table's
     # metadata lists these for each such id. Add them, unless a reviewer has split them off since. If the request is not
     # for such an id itself, also spare those that now belong to somebody with another name.
     former_face_tracks = get_former_face_tracks(people) or {}
     face_track_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_face_tracks.get(person_id, ())]
-    was_theirs = _mask_among(people["lane_id"], pa.array(face_track_ids, pa.string()))
+    was_theirs = mask_among(people["lane_id"], pa.array(face_track_ids, pa.string()))
     if is_reviewed(people):
         was_theirs &= ~np.asarray(people[SPLIT_OFF_COLUMN], bool)
     if name not in former_face_tracks:
-        was_theirs &= np.asarray(people["person_name"].is_null(), bool) | _expand_to_same_value(
+        was_theirs &= np.asarray(people["person_name"].is_null(), bool) | expand_to_same_value(
             people["person_name"], is_theirs
         )
     return is_theirs | was_theirs
-
-
-def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> Flags:
-    """Return a writable mask of the ``values`` that are in ``wanted_values``. Nulls never match."""
-    return np.array(pc.is_in(values, wanted_values, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
-
-
-def _expand_to_same_value(values: pa.ChunkedArray, rows: Flags) -> Flags:
-    """Return a mask of the rows that have the same non-null value as some row in the mask ``rows``."""
-    return _mask_among(values, values.filter(rows).unique())

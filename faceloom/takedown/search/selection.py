@@ -33,8 +33,8 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.receipts import TakedownKeys, file_key, hash_person_name, key_of
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.findings import Request
+from faceloom.takedown.migrations import add_stored_checksums
 from faceloom.takedown.rows import (
-    add_stored_checksums,
     join_columns,
     mask_equal,
     mask_kept,
@@ -379,8 +379,7 @@ class TakedownSelection:
         come back with another licence.
 
         Args:
-            surveys: One per dataset. They are needed to read the checksums that older versions stored only in the
-                analysis.
+            surveys: One per dataset, for :func:`add_stored_checksums`.
         """
         ledger = self._ledger
         is_affected = self._mask_affected() & (self.reasons != "licence")

@@ -194,7 +194,7 @@ class VideoIdentities:
             earlier: The keys of each receipt of the named datasets.
         """
         own_keys = self._own_keys[root]
-        # What an original has lost under a name, its repacks lose too. They may have an earlier version of the file.
+        # What an original has lost under a name, its repacks lose too. They may predate a change of the file.
         inherited_keys = frozenset().union(*(self._own_keys[index] for index in self.originals[root]))
         # Start with the keys that the dataset's receipts have only in disabled form. Track keys are left out, because
         # ``identity.py`` tells tracks with the same id apart by their traits.
