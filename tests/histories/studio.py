@@ -174,7 +174,7 @@ def unpack(out):
 def work_here(patch):
     """Replace Ray, and leave out the audit page, which would take most of the time."""
     patch.delenv("RAY_ADDRESS", raising=False)
-    for module in ("captions.prompts.captioner", "runtime.nodes.predicted_resources", "stills.runner"):
+    for module in ("captioning.captioner", "runtime.nodes.predicted_resources", "stills.runner"):
         import_module(
             f"faceloom.{module}"
         )  # A build imports it late, and it would then keep the replacements for good.
