@@ -58,7 +58,7 @@ def mirror_fragments(out: Path) -> dict[int, Path]:
         names = [name for name in file_names(out / CATALOGUE) if name[: name.rfind("-") + 1] in prefixes]
         copies.unpack(iter_with_progress(names, len(names), "volume"))
     if fetched_copies := copies.fetch_missing():
-        # A fragment that was rewritten meanwhile must not be cached under its old version.
+        # A fragment that was rewritten meanwhile must not be cached under the version that was listed.
         latest_versions = list_versions(out)
         for block, copy in fetched_copies.items():
             copies.paths[block] = (

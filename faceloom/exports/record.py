@@ -20,7 +20,6 @@ from faceloom.storage.location import AnyPath
 
 EXPORT_REVISION = 2
 """The revision of the rules by which exports are written."""
-HOLD_OUT_OPTION = "--hold-out-people"
 
 
 class ExportRecord(ExportOrigin):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports.options import ExportOptions
-from faceloom.exports.record import HOLD_OUT_OPTION, ExportRecord, read_record
+from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.selection.condition import selects_excluded_footage
 from faceloom.exports.targets.frames import describe_lengths
 from faceloom.runtime.jobs.state import exclude_job_files
@@ -25,12 +25,6 @@ def list_export_files(out: Path) -> Collection[str]:
         return exclude_job_files(file_names(out))
     except OSError as error:
         raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
-
-
-def describe_hold_out(record: ExportRecord) -> str:
-    """Return a phrase such as "with --hold-out-people 0.1" for messages about an existing export."""
-    fraction = record.hold_out_people
-    return f"without {HOLD_OUT_OPTION}" if fraction is None else f"with {HOLD_OUT_OPTION} {fraction}"
 
 
 def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:

@@ -7,8 +7,6 @@ from faceloom.errors import UserError
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.selection.audio_rules import require_speakers
 
-VOICE_REFERENCES_OPTION = "--voice-references"
-
 
 def validate_voice_references(trainer: str, dataset: Path, config: CurationConfig) -> None:
     """Raise :class:`UserError` unless the trainer can read voice references and the dataset records who speaks.

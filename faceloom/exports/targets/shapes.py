@@ -4,7 +4,7 @@ A *window* is the range of analysed frames from which one sample of the dataset 
 """
 
 from contextlib import suppress
-from typing import Any, get_args
+from typing import get_args
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import ExportConfig, Framing
@@ -140,17 +140,3 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
             f"was built for clips of {seconds:.3g} s; {advice}"
         )
     return frames or target.round_down(max_frames)
-
-
-def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
-    """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
-
-    This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
-    around it. In that case the entries of the longer span, such as its crop, replace the sample's. The span's ``pts_s``
-    has only its first and last time, so ``n_valid`` becomes 2.
-    """
-    duration_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
-    if "longer" not in meta or duration_s * fps + 1 >= frames:
-        return meta
-    longer_meta: dict[str, Any] = meta["longer"]
-    return {**meta, **longer_meta, "n_valid": len(longer_meta["pts_s"])}
