@@ -16,7 +16,7 @@ from faceloom.shards.plan import Plan
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names, resolve
 from faceloom.training.checkpoints.files import Checkpoint, list_checkpoint_folders, read_checkpoint, read_if_complete
-from faceloom.training.config import ParallelConfig, WeightConfig
+from faceloom.training.config import ParallelConfig
 from faceloom.training.job import Job
 from faceloom.training.position import Position
 from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, claim, read_record, refuse_second_start
@@ -43,23 +43,6 @@ class RunStart:
     start: Checkpoint | None
     notes: tuple[str, ...]
     stage_ends: frozenset[int]
-
-
-def resolve_loss_weight(job: Job) -> WeightConfig:
-    """Return the job's loss weighting.
-
-    This is the configured weighting, with one exception. If a resumed run began with the variant ``norm``, and ``face``
-    now comes only from a packaged configuration, the run keeps ``norm``. The changed default would otherwise count as a
-    changed setting, and the run could not resume. The variants differ in how optical flow weights the loss: ``norm``
-    uses the whole frame, and ``face`` only the face, by default with larger weights.
-    """
-    # `model_fields_set` has only the settings that the user has set, and not those from a packaged configuration.
-    weight = job.config.weight
-    is_packaged_default = weight.variant == "face" and "variant" not in weight.model_fields_set
-    is_resumed = is_packaged_default and job.resume and RECORD in file_names(job.out)
-    if is_resumed and leaves(read_record(job.out)["deciding"]).get("weight.variant") == "norm":
-        return weight.model_copy(update={"variant": "norm"})
-    return weight
 
 
 def restore_activation_settings(parallel: ParallelConfig, record: SettingsTree) -> ParallelConfig:
@@ -124,7 +107,7 @@ def _iter_stage_ends(stages: Sequence[SettingsTree], changes: Sequence[SettingsT
 
     Args:
         changes: The changes in the run's record. Each has the run's ``step`` when it was made, and under ``changed``
-            lines such as ``stages.NAME.steps: 100 → 200``, which all versions of Faceloom write alike.
+            lines such as ``stages.NAME.steps: 100 → 200``. Their form is stored, so it cannot change.
     """
     first_step = 0
     for stage in stages:

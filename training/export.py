@@ -290,7 +290,7 @@ def _read_run_settings(run: Path) -> tuple[TrainConfig, dict[str, str]]:
     record = read_record(run)
     if "drawings" not in record:
         raise UserError(
-            f"{run / RUN_RECORD} does not say how the landmarks were drawn, because an earlier version of Faceloom wrote it; "
+            f"{run / RUN_RECORD} does not say how the landmarks were drawn; "
             "run the same `faceloom train` command with --resume to add this, even if no steps are left"
         )
     try:

@@ -26,7 +26,6 @@ from faceloom.training.course import (
     STARTED_FROM_KEY,
     claim_run_folder,
     find_start_checkpoint,
-    resolve_loss_weight,
     restore_activation_settings,
 )
 from faceloom.training.cpu_models.preview import get_preview_note
@@ -45,6 +44,7 @@ from faceloom.training.networks.model import PortraitModel, build_model, load_sc
 from faceloom.training.networks.pretrained import fetch_pipeline
 from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, read_record
 from faceloom.training.runs.known_settings import find_run_record
+from faceloom.training.runs.migrations import resolve_loss_weight
 from faceloom.training.runs.split import resolve_run_split
 from faceloom.training.runs.status import LAUNCHER_KEY
 from faceloom.training.runs.towers import check_towers

@@ -361,10 +361,7 @@ def _read_input_format(path: Path) -> TrainedOn:
     """Read from an export's record which inputs the model was trained on. Raise :class:`UserError` if it is incompatible."""
     record = read_json(path)
     if not {"config", "drawings", "fps"} <= record.keys():
-        raise UserError(
-            f"{path} does not say how the landmarks were drawn, because an earlier version of Faceloom wrote it; "
-            "export the checkpoint again"
-        )
+        raise UserError(f"{path} does not say how the landmarks were drawn; export the checkpoint again")
     try:
         config = TrainConfig.model_validate(record["config"])
         drawings = dict(record["drawings"])

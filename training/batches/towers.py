@@ -68,7 +68,7 @@ def serialise_towers(towers: Sequence[TowerIdentity]) -> dict[str, Any]:
 
 
 def read_towers(record: Mapping[str, Any], path: Path) -> tuple[TowerIdentity, ...]:
-    """Return the towers that :func:`serialise_towers` stored in a record. Records of earlier versions have none.
+    """Return the towers that :func:`serialise_towers` stored in a record. The entry is optional.
 
     Args:
         path: The record's file, for the error message.

@@ -18,10 +18,6 @@ from torch._C._distributed_c10d import PrefixStore, Store
 from faceloom.errors import UserError
 from faceloom.host.own_address import find_own_address
 
-_VERSION_CHECK_SUFFIX = " checks"
-"""Follows the host name in the greeting that each rank posts. A rank that omits it has an older Faceloom, which does not
-take part in the comparison of versions, and would make the others hang there.
-"""
 _ATTEMPTS_KEY = "faceloom/attempts"
 _POLL_INTERVAL_S = 0.1
 _MAX_NAMED_RANKS = 20
@@ -33,14 +29,14 @@ class Meeting:
 
     store: Store
     """The part of the store that belongs to this attempt."""
-    outdated_hosts: dict[int, str]
-    """The host names of the ranks that have an older Faceloom, by rank."""
     master_address: str | None
     """The IPv4 address at which other machines reach the store, or None if no rank knows any but a loopback address."""
 
 
 def meet_ranks(store: Store, rank: int, num_ranks: int, master_host: str, timeout_s: float) -> Meeting:
     """Post this rank's greeting to the store, and wait for those of all ranks of the same attempt.
+
+    A greeting is the master's address as this rank sees it, or is empty if that is a loopback address.
 
     A rank may arrive before rank 0 has begun the new attempt, and then sees the previous one. It cannot mistake that
     for its own, because rank 0 greets only after all others have. If the previous attempt has rank 0's greeting, it
@@ -50,8 +46,7 @@ def meet_ranks(store: Store, rank: int, num_ranks: int, master_host: str, timeou
     Raises:
         UserError: If ranks are still missing after the timeout. The message names the first 20.
     """
-    greeting = socket.gethostname() + _VERSION_CHECK_SUFFIX
-    master_address = _resolve_unless_loopback(master_host) or ""
+    greeting = _resolve_unless_loopback(master_host) or ""
     keys = [f"here/{other_rank}" for other_rank in range(num_ranks)]
     deadline = time.monotonic() + timeout_s
     if rank == 0:
@@ -59,24 +54,22 @@ def meet_ranks(store: Store, rank: int, num_ranks: int, master_host: str, timeou
 
     joined_attempt = None
     while True:
-        # If rank 0 has an older Faceloom, it leaves the count at 0, and greets at once under the first attempt's
-        # prefix.
         num_attempts = store.add(_ATTEMPTS_KEY, 0)
         attempt = max(num_attempts - 1, 0)
         attempt_store = PrefixStore(f"faceloom/{attempt}", store)
-        has_begun = num_attempts > 0 or attempt_store.check(keys[:1])
-        is_own_turn = attempt_store.check(keys[1:]) if rank == 0 else has_begun
+        is_own_turn = attempt_store.check(keys[1:]) if rank == 0 else num_attempts > 0
         if is_own_turn and not attempt_store.check([keys[rank]]):
-            attempt_store.set(f"master/{rank}", master_address)
             attempt_store.set(keys[rank], greeting)
             joined_attempt = attempt
         if joined_attempt == attempt and attempt_store.check(keys):
-            return _read_meeting(attempt_store, keys)
+            # On the master's own machine, its name may mean loopback, so take the address from any rank that knows one.
+            addresses = (address.decode() for address in attempt_store.multi_get(keys) if address)
+            return Meeting(attempt_store, next(addresses, None))
         if time.monotonic() > deadline:
             missing_ranks = [other_rank for other_rank, key in enumerate(keys) if not attempt_store.check([key])]
             if joined_attempt != attempt and rank != 0:
                 missing_ranks = [0]  # It has not begun this rank's attempt.
-            elif num_attempts and len(missing_ranks) > 1:
+            elif len(missing_ranks) > 1:
                 missing_ranks.remove(0)  # Rank 0 has come, and is waiting for the others.
             raise UserError(_describe_missing_ranks(missing_ranks, num_ranks, timeout_s))
         time.sleep(_POLL_INTERVAL_S)
@@ -96,18 +89,6 @@ def choose_gloo_interface(master_address: str | None) -> None:
         for interface, addresses in psutil.net_if_addrs().items():
             if any(address.address == own_address for address in addresses):
                 os.environ["GLOO_SOCKET_IFNAME"] = interface
-
-
-def _read_meeting(attempt_store: Store, keys: list[str]) -> Meeting:
-    """Read what the ranks have posted, given the keys of their greetings in rank order."""
-    greetings = [greeting.decode() for greeting in attempt_store.multi_get(keys)]
-    outdated_hosts = {rank: text for rank, text in enumerate(greetings) if not text.endswith(_VERSION_CHECK_SUFFIX)}
-
-    # On the master's own machine, its name may mean loopback, so take the address from any rank that knows a real one.
-    # Ranks with an older Faceloom post no address.
-    address_keys = [f"master/{rank}" for rank in range(len(keys))]
-    addresses = attempt_store.multi_get(address_keys) if attempt_store.check(address_keys) else []
-    return Meeting(attempt_store, outdated_hosts, next((address.decode() for address in addresses if address), None))
 
 
 def _resolve_unless_loopback(host: str) -> str | None:

@@ -250,7 +250,7 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
     """Create the default process group from torchrun's environment variables, or for a single rank if there are none.
 
     Raises:
-        UserError: If the ranks cannot meet within the timeout, or if one has an older version of Faceloom.
+        UserError: If the ranks cannot meet within the timeout.
     """
     backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"
     timeout = timedelta(seconds=timeout_s)
@@ -290,12 +290,6 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
     except RuntimeError as error:
         raise UserError(_describe_connection_error(rank, num_ranks, timeout_s, error)) from error
 
-    # Refuse older versions only now. If rank 0 failed earlier, the store might end with it before the others had read
-    # the greetings.
-    for other_rank, other_host in meeting.outdated_hosts.items():
-        finish()
-        raise UserError(f"{other_host} (rank {other_rank}) has an older Faceloom; install one version on all nodes")
-
 
 def lift_group_timeout(group: dist.ProcessGroup | None) -> None:
     """Leave it to the heartbeat watchdog to end a collective call that hangs. None stands for the default group.
@@ -307,7 +301,7 @@ def lift_group_timeout(group: dist.ProcessGroup | None) -> None:
 
 def _set_group_timeout(group: dist.ProcessGroup | None, timeout: timedelta) -> None:
     """Set the timeout of a process group. None stands for the default group."""
-    # Older releases of torch have only the private function, and newer ones may drop it.
+    # Not every supported torch has the public function, and the private one may be dropped.
     set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # noqa: SLF001
     set_timeout(timeout, group)
 

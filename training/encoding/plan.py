@@ -34,10 +34,11 @@ from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
 from faceloom.storage.location import AnyPath
-from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout
+from faceloom.training.config import EncodeConfig, EncodeRunConfig
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.encoder import SOURCE_FIELDS, SampleEncoder
 from faceloom.training.encoding.latents import CHANNELS
+from faceloom.training.encoding.migrations import keep_former_defaults
 from faceloom.training.encoding.vae import VaeCodec, describe_missing_vae
 
 _UNKNOWN_FINGERPRINT = "unknown until the missing models are available"
@@ -183,24 +184,15 @@ def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, i
 def as_begun(config: EncodeConfig, tree: Mapping[str, Any]) -> EncodeConfig:
     """Return ``config`` with the settings that a layer keeps from the run that began it.
 
-    Three recorded values replace the configured ones, unless the user has set those: the layout ``contiguous49``, the
-    landmark modes ``self``, ``first`` and ``animate``, and the float32 that is chosen for an old GPU.
-
-    The first two let a layer be resumed although a packaged configuration has changed. In earlier versions,
-    ``skyreels_a1`` had the layout ``contiguous49``, and ``lora`` had the mode ``self`` or ``animate``.
+    These are the float32 that is chosen for an old GPU, and those of :func:`keep_former_defaults`. Values that the
+    user has set take priority.
 
     Args:
         tree: The configuration in the layer's record.
     """
     if tree.get("codec", {}).get("dtype") == "fp32":
         config = _prefer_float32(config)
-    mode = tree.get("landmarks", {}).get("mode")
-    if "mode" not in config.landmarks.model_fields_set and mode in ("self", "first", "animate"):
-        config = config.model_copy(update={"landmarks": config.landmarks.model_copy(update={"mode": mode})})
-    earlier_layout: Layout = "contiguous49"
-    if "layout" in config.model_fields_set or tree.get("layout") != earlier_layout:
-        return config
-    return config.model_copy(update={"layout": earlier_layout})
+    return keep_former_defaults(config, tree)
 
 
 def pool_size(run: EncodeRunConfig, resources: Mapping[str, float]) -> int:

@@ -116,7 +116,7 @@ def read_warnings(run: Path) -> list[dict[str, Any]]:
     """
     try:
         lines = read_bytes(run / LOG).splitlines()
-    except OSError:  # Earlier versions of Faceloom kept no log.
+    except OSError:  # The log is optional.
         return []
     warnings: dict[str, dict[str, Any]] = {}
     for line in lines:

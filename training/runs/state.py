@@ -8,9 +8,7 @@ The first process that fails writes ``heartbeats/failure.json``. Later errors ar
 processes fail only as a result of losing that one.
 """
 
-import json
 import logging
-import re
 import threading
 import time
 from collections.abc import Iterator
@@ -23,11 +21,10 @@ from faceloom.runtime.jobs import lease_file
 from faceloom.runtime.jobs.lease_file import Holder
 from faceloom.runtime.jobs.state import JobStatus
 from faceloom.runtime.jobs.termination import is_caused_by_interrupt
-from faceloom.runtime.logs import JSON_ONLY, NOTE
+from faceloom.runtime.logs import JSON_ONLY
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.storage_errors import scrubbed
-from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import file_names, make_folder, read_bytes
+from faceloom.storage.whole_files import file_names, make_folder
 from faceloom.training.failure import RankFailure, describe_error, find_failure
 from faceloom.training.reports.run_log import RunLog
 from faceloom.training.run_folder import HEARTBEATS, RECORD
@@ -39,14 +36,6 @@ _DRIVER_FILE = "driver.json"
 _FAILURE_FILE = "failure.json"
 _WRITE_LOCK_TIMEOUT_S = 30.0
 """How long a renewal waits for an earlier write to finish before it is skipped."""
-_WATCH_S = 10.0
-"""How long to watch a local heartbeat of an earlier Faceloom version, whose ranks write every 5 s."""
-_WATCH_REMOTE_S = 90.0
-"""How long to watch a remote heartbeat of an earlier Faceloom version, whose ranks write there every minute."""
-_S3_SKEW_S = 3600.0
-"""The age above which a heartbeat on S3 is certainly stale. S3 refuses a machine whose clock is off by 15 minutes, so
-clock skew cannot explain it.
-"""
 _make_status = partial(JobStatus, "train", "train")
 """Makes the status of a training job from a state, and optionally the time of that state and an error message."""
 
@@ -163,8 +152,7 @@ class RunStateWriter:
 def read_run_state(run: Path) -> JobStatus:
     """Return whether an incomplete run is running, stopped or failed.
 
-    If it was killed on another machine, this watches its heartbeat for 10 s, or for 90 s if an earlier Faceloom version
-    started it in remote storage.
+    If it was killed on another machine, this watches its heartbeat for 10 s.
     """
     folder = run / HEARTBEATS
 
@@ -174,62 +162,4 @@ def read_run_state(run: Path) -> JobStatus:
         return _make_status("running", driver.holder.taken_at)
     if failure := lease_file.read_holder(folder / _FAILURE_FILE):
         return _make_status("failed", failure.renewed_at, failure.error)
-    return _make_status("stopped", driver.holder.renewed_at) if driver else _infer_state_from_ranks(folder)
-
-
-def _infer_state_from_ranks(folder: Path) -> JobStatus:
-    """Infer the state of a run of an earlier Faceloom version, from the files in which its ranks recorded their phases.
-
-    Unless the first rank's file says that it has ended, this waits for that file to change; see :func:`_wait_for_change`.
-    """
-    paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
-    if not paths:
-        return _make_status("stopped")
-
-    # A rank's `phase` is "done" after a normal end, and contains "(ended by ", then the exception's type, after an
-    # error.
-    first_path = paths[0]
-    try:
-        heartbeat = read_bytes(first_path)
-        written_at = first_path.stat().st_mtime
-        if not re.search(rb'"phase": "(done"|[^"]*\(ended by )', heartbeat) and _wait_for_change(
-            first_path, heartbeat, written_at
-        ):
-            return _make_status("running")
-    except FileNotFoundError:  # only a starting run removes them
-        return _make_status("running")
-
-    # The run has ended. It has failed if any rank ended with an exception other than an interruption or an exit.
-    for path in paths:
-        with suppress(OSError, ValueError, KeyError):
-            rank_record = json.loads(read_bytes(path))
-            if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank_record["phase"]):
-                error = (
-                    f"{rank_record['host']} (rank {rank_record['rank']}), {rank_record['phase']}; "
-                    "see that rank's output for the error"
-                )
-                return _make_status("failed", written_at, error)
-    return _make_status("stopped", written_at)
-
-
-def _wait_for_change(path: Path, content: bytes, written_at: float) -> bool:
-    """Watch a rank's heartbeat file for a while, and return whether it stops having the given content.
-
-    Args:
-        written_at: The file's modification time. A file on S3 that is very old is not watched.
-    """
-    watch_s = _WATCH_REMOTE_S if is_remote(path) else _WATCH_S
-    if str(path).startswith("s3://") and time.time() - written_at > _S3_SKEW_S:
-        return False
-    if is_remote(path):
-        logger.log(
-            NOTE,
-            "this run was started by an earlier version of Faceloom; waiting up to %.0f s to see whether it is alive",
-            watch_s,
-        )
-    deadline = time.monotonic() + watch_s
-    while time.monotonic() < deadline:
-        time.sleep(watch_s / 30)
-        if lease_file.read(path) != content:
-            return True
-    return False
+    return _make_status("stopped", driver.holder.renewed_at if driver else None)

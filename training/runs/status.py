@@ -19,7 +19,7 @@ from faceloom.host.messages.terminal import printable
 from faceloom.runtime.jobs.state import JobStatus
 from faceloom.storage.whole_files import file_names, read_bytes
 from faceloom.training.reports.run_log import read_warnings
-from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
+from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, METRICS, read_record
 from faceloom.training.runs.known_settings import SPLIT_KEY, find_run_record
 from faceloom.training.runs.state import read_run_state
 
@@ -53,7 +53,7 @@ def read_status(run: Path) -> dict[str, Any]:
         steps += stage["steps"]
         if stage["name"] == report.get("stage") and job_status.state == "running":
             left_s = max(0, steps - report["step"]) * (report.get("speed/seconds_per_step") or 0)
-    launcher = find_launcher(run, record)
+    launcher = _read_launcher(record)
     resume_command = suggest_resume(run, launcher=launcher)
     return {
         **job_status.as_json(),
@@ -121,38 +121,11 @@ def _describe_warnings(warnings: list[dict[str, Any]]) -> Iterator[str]:
         yield f"further notes and warnings: {len(warnings) - len(shown)}; --json lists them all"
 
 
-def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:
-    """Return how a run was last started. If its record does not say, as in earlier versions, guess from the ranks' files."""
+def _read_launcher(record: Mapping[str, Any]) -> RankLauncher:
+    """Return how a run was last started. The entry is optional, and the default is a single process."""
     with suppress(KeyError, TypeError):
-        launcher = RankLauncher(**record[LAUNCHER_KEY])
-        # Versions that knew no `sbatch` recorded a Slurm job as torchrun on one node, however many nodes it had.
-        is_doubtful = launcher.kind == "torchrun" and launcher.nodes == 1 and "sbatch" not in record[LAUNCHER_KEY]
-        if is_doubtful and (num_nodes := len(set(_read_rank_hosts(run)) - {None})) > 1:
-            return RankLauncher("slurm", launcher.ranks, None, num_nodes)
-        return launcher
-
-    # The default is a single process. Otherwise a launcher is its kind, its number of ranks, the address of the Ray
-    # cluster or of torchrun's rendezvous host, and torchrun's number of nodes.
-    rank_hosts = _read_rank_hosts(run)
-    if len(rank_hosts) < 2:
-        return RankLauncher()
-    hosts = [host for host in rank_hosts if host]
-    num_nodes = len(set(hosts)) or 1
-    if "ray" in file_names(run):  # Ray Train's own folder
-        return RankLauncher("ray", len(rank_hosts), "auto" if num_nodes > 1 else None)
-    return RankLauncher("torchrun", len(rank_hosts), hosts[0] if num_nodes > 1 else None, num_nodes)
-
-
-def _read_rank_hosts(run: Path) -> list[str | None]:
-    """Return the host of each rank that has a heartbeat file, in the order of ranks. An unreadable file gives None."""
-    hosts = []
-    for name in sorted(file_names(run / HEARTBEATS)):
-        if name.startswith("rank-") and name.endswith(".json"):
-            try:
-                hosts.append(json.loads(read_bytes(run / HEARTBEATS / name))["host"])
-            except OSError, ValueError, KeyError:  # A starting run replaces the files.
-                hosts.append(None)
-    return hosts
+        return RankLauncher(**record[LAUNCHER_KEY])
+    return RankLauncher()
 
 
 def suggest_resume(run: Path, *settings: str, launcher: RankLauncher | None = None) -> str:
@@ -165,9 +138,7 @@ def suggest_resume(run: Path, *settings: str, launcher: RankLauncher | None = No
         settings: Overrides such as ``a.b=c``, each of which becomes a ``--set`` option.
     """
     overrides = (word for setting in settings for word in ("--set", setting))
-    return format_train_command(
-        launcher or find_launcher(run, find_run_record(run)), "--out", run, "--resume", *overrides
-    )
+    return format_train_command(launcher or _read_launcher(find_run_record(run)), "--out", run, "--resume", *overrides)
 
 
 def suggest_export(checkpoint: Path, is_adapter: bool) -> str:

@@ -8,12 +8,9 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.shards.layers import layer_record_path
-from faceloom.shards.reading.skipped import LEFT_OUT_KEY as LEFT_OUT
 from faceloom.shards.schema import TOKENS_LAYER
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names
-from faceloom.training.batches.datasets import TrainingData
-from faceloom.training.batches.prepared import Recipe
 from faceloom.training.batches.towers import (
     PAPER_SIGLIP_MODEL,
     TowerIdentity,
@@ -23,12 +20,12 @@ from faceloom.training.batches.towers import (
     read_dataset_tower,
     read_towers,
 )
-from faceloom.training.config import TrainConfig
 from faceloom.training.course import STARTED_FROM_KEY
 from faceloom.training.job import Job
 from faceloom.training.networks.pretrained import find_part, read_json
 from faceloom.training.run_folder import EXPORT_RECORD, RECORD, read_record
 from faceloom.training.runs.known_settings import find_run_record, find_start_record
+from faceloom.training.runs.migrations import infer_run_towers
 
 
 @dataclass(frozen=True)
@@ -105,28 +102,11 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
 def find_run_towers(run: Path, *, weights: bool = True) -> tuple[TowerIdentity, ...]:
     """Return the SigLIP models that made a run's face tokens, or an empty tuple if they are unknown.
 
-    Runs of earlier versions did not record them. They are then read from the run's datasets, if these still have the
-    samples that it trained on.
-
     Args:
-        weights: Whether to try the datasets, which may download the weights of the run's VAE.
+        weights: Whether the run's VAE may be downloaded, which :func:`infer_run_towers` needs.
     """
     record = find_run_record(run)
-    if towers := read_towers(record, run / RECORD):
-        return towers
-    with suppress(UserError, ValueError):
-        config = TrainConfig.model_validate(record.get("config"))
-        roots = [location(root) for root in record.get("data", ())]
-        if weights and roots and config.data.face_tokens == "siglip":
-            # Rebuild the run's data plan, whose digest is a hash of the datasets and their order. The digest also
-            # depends on how shards are shuffled together, so `adopt_window_mode` switches to the run's way if that
-            # makes it match.
-            recipe = Recipe(config.data, config.codec, config.reference, config.weight, seed=config.seed)
-            plan = TrainingData(roots, recipe, record.get(LEFT_OUT, {}).get("data", {})).plan
-            plan.adopt_window_mode(digest := record["deciding"].get("samples"))
-            if plan.digest == digest:
-                return tuple(dict.fromkeys(filter(None, map(read_dataset_tower, roots))))
-    return ()
+    return read_towers(record, run / RECORD) or (infer_run_towers(record) if weights else ())
 
 
 def _find_mismatched_datasets(
@@ -162,7 +142,7 @@ def _find_model_towers(init: str, data_tower: TowerIdentity) -> tuple[Sequence[T
     """Return the SigLIP models with which the model ``init`` was trained, and whether that is certain.
 
     There are none for ``scratch``, a model that is not found, a plain CogVideoX, and an export that was trained on
-    other face tokens. An export that records them gives them with certainty. For the release, and an older export that
+    other face tokens. An export that records them gives them with certainty. For the release, and an export that
     does not, the paper's SigLIP is assumed. If that is not ``data_tower`` and the model has readable ``siglip*``
     folders, those are assumed instead. An assumption counts as certain only for the release.
     """

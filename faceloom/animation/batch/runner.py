@@ -146,8 +146,7 @@ def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[st
     )
     load_settings = output_settings["load"]
     for name in ("offload", "tiling"):
-        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first version can be
-        # resumed.
+        # The table of results records `auto` as False, so a batch can be resumed with either.
         if load_settings[name] in ("auto", False):
             load_settings[name] = False
 
@@ -156,9 +155,8 @@ def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[st
         config.fps is not None
         and config.fps > find_checkpoint(checkpoint, config.load.siglip_model, adapter).trained_on.fps
     ):
-        # Frames above the model's rate are interpolated, whereas Faceloom's first version generated them with the
-        # model. This entry makes the settings differ from that version's, so that a batch which it began is refused
-        # instead of ending up with videos of both kinds.
+        # Frames above the model's rate are interpolated. A table without this entry lists videos whose frames were all
+        # generated, and is refused so that no batch has both kinds.
         output_settings["interpolated"] = True
     if adapter:
         load_settings["adapter"] = checkpoint_digest(Path(local_model(adapter)))

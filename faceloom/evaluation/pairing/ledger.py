@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.evaluation.pairing.migrations import upgrade_pair_row
 from faceloom.storage.location import AnyPath, location
 
 STATISTICS: Mapping[str, tuple[str, str]] = {
@@ -53,19 +54,19 @@ SCHEMA = pa.schema(
 
 
 def split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
-    """Split the stored state of one video of a pair into its two components.
+    """Split the stored state of one video of a measured pair into its two components.
 
-    The state is the text ``SIZE MTIME_NS MAX_SECONDS CHECKSUM``. Older ledgers lack the checksum.
+    The state is the text ``SIZE MTIME_NS MAX_SECONDS CHECKSUM``.
 
     Args:
         side: One of :data:`SIDES`.
 
     Returns:
         A string with the file's size, its modification time and the limit on the measured seconds; and the file's
-        checksum, or its size in older ledgers.
+        checksum.
     """
-    fields = row[f"{side}_state"].split()
-    return " ".join(fields[:3]), fields[3] if len(fields) > 3 else fields[0]
+    stamp, _, checksum = row[f"{side}_state"].rpartition(" ")
+    return stamp, checksum
 
 
 def read_pairs(path: AnyPath) -> list[dict[str, Any]]:
@@ -78,5 +79,4 @@ def read_pairs(path: AnyPath) -> list[dict[str, Any]]:
         raise UserError(f"{path} cannot be read ({reason}); pass the file that `faceloom pairs` wrote") from None
     if not {*SCHEMA.names} <= {*table.column_names}:
         raise UserError(f"{path} is not a table of pairs; pass the file that `faceloom pairs` wrote")
-    rows: list[dict[str, Any]] = table.to_pylist()
-    return rows
+    return [upgrade_pair_row(row, SIDES) for row in table.to_pylist()]

@@ -11,7 +11,6 @@ from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app.page import page
 from faceloom.animation.app.studio import Studio
 from faceloom.animation.checkpoint import find_checkpoint
-from faceloom.cli.demo import _keep_model
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_clip
@@ -126,15 +125,6 @@ def test_the_preview_does_not_start_from_the_warp_model(model):
     config = load(TrainConfig, "preview", [f"model.init={model}"])
     with pytest.raises(UserError, match=r"--set model\.scratch\.warp=true"):
         build_model(config.model, config.codec, config.data.grid, guider=True)
-
-
-def test_the_demo_resumes_a_run_with_the_model_that_it_started_with(warp_run, tmp_path):
-    record = json.loads((warp_run / "run.json").read_text())
-    del record["config"]["model"]["scratch"]["warp"]  # as in the demo of an earlier version
-    (tmp_path / "run.json").write_text(json.dumps(record))
-    for run, is_warp in ((warp_run, True), (tmp_path, False)):
-        config = load(TrainConfig, "preview", _keep_model(run))
-        assert (config.model.scratch.warp, config.stages[0].steps) == (is_warp, 80)
 
 
 def test_the_warp_needs_the_preview_and_can_be_planned():

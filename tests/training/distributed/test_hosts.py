@@ -16,7 +16,7 @@ from faceloom.training.checkpoints import store
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import ParallelConfig
-from faceloom.training.distributed import meeting, parallel
+from faceloom.training.distributed import parallel
 from faceloom.training.distributed.heartbeat import Heartbeat
 from tests.training.checkpoints.saved_state import SYNCHRONOUS, alone, tensors  # noqa: F401
 from tests.training.datasets import add_latents, write_base
@@ -99,17 +99,6 @@ def train_another_version(wanted):
 def test_another_version_is_named(root):
     told = end_of(root, train_another_version, job(root / "data", root / "run"))
     assert told.startswith("w1 (rank 1) has Faceloom 9.1, but rank 0 has 9.0; install")
-
-
-def meet_a_release():
-    if os.environ["RANK"] == "0":
-        meeting._VERSION_CHECK_SUFFIX = ""
-    parallel.start(ParallelConfig())
-
-
-def test_a_release_without_the_check_is_named_and_does_not_hang(root):
-    _, told = run_ranks(root / "logs", 2, act_on_host, root, meet_a_release)
-    assert told.startswith("w0 (rank 0) has an older Faceloom")
 
 
 def test_each_host_may_have_a_copy_of_the_dataset_if_it_is_whole(root, dataset):

@@ -101,18 +101,6 @@ def test_slurm_gets_its_resources_and_batch_file_again(folder, run, enter_job, s
 
 
 @pytest.mark.parametrize(
-    ("nodes", "start"), [(4, "sbatch --nodes=4 --ntasks-per-node=2 train.sbatch "), (1, "faceloom train --workers 8 ")]
-)
-def test_a_released_record_of_torchrun_on_one_node_means_slurm_if_the_ranks_had_several(folder, nodes, start):
-    launcher = {"kind": "torchrun", "ranks": 8, "address": None, "nodes": 1}
-    (folder / "run.json").write_text(json.dumps({"config": {"stages": []}, "deciding": {}, "launcher": launcher}))
-    (folder / "heartbeats").mkdir()
-    for rank in range(8):
-        (folder / f"heartbeats/rank-{rank:05}.json").write_text(json.dumps({"host": f"gpu-{rank % nodes}"}))
-    assert suggest_resume(folder).startswith(start)
-
-
-@pytest.mark.parametrize(
     ("variables", "option"),
     [
         (SLURM_RANK, "sbatch --ntasks-per-node 4"),
@@ -186,17 +174,11 @@ def test_ray_gets_its_cluster_and_further_settings(folder):
     ]
 
 
-def test_a_released_run_is_judged_by_its_heartbeats(folder, run, monkeypatch):
+def test_a_run_without_a_recorded_launcher_says_so(folder, run, monkeypatch):
     monkeypatch.setenv("OMP_NUM_THREADS", "1")
     write_run(folder)
     assert "did not record its launcher" in run("status", folder)[1]
     assert suggest_resume(folder).startswith("faceloom train --out ")
-    (folder / "heartbeats").mkdir()
-    for rank in range(32):
-        (folder / f"heartbeats/rank-{rank:05}.json").write_text(json.dumps({"host": f"gpu-{3 - rank // 8}"}))
-    assert read_torchrun(suggest_resume(folder))[:3] == (4, 8, "gpu-3:29500")
-    (folder / "ray").mkdir()
-    assert suggest_resume(folder).startswith("faceloom train --ray --address auto --workers 32 ")
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import time
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import datetime
 from unittest.mock import Mock
 
@@ -15,12 +15,8 @@ import pytest
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.jobs import lease_file
-from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
-from faceloom.training.distributed.heartbeat import HeartbeatRecord
-from faceloom.training.runs import state
 from faceloom.training.runs.state import RunStateWriter
 from faceloom.training.runs.status import describe_status, read_status
 from faceloom.training.trainer import train
@@ -146,35 +142,6 @@ def test_another_hosts_run_is_judged_by_its_renewals_not_by_its_clock(folder, mo
         assert summarise(folder) == ("running", None)
     monkeypatch.setattr(lease_file, "RENEW_S", 0.01)
     assert summarise(folder) == ("stopped", None)
-
-
-@pytest.mark.parametrize(
-    ("phases", "writes", "expected"),
-    [
-        (("computing", "computing"), True, "running"),
-        (("computing", "computing"), False, "stopped"),
-        (("done", "done"), False, "stopped"),
-        (("saving (ended by KeyboardInterrupt)", "saving"), False, "stopped"),
-        (("computing", "computing (ended by UserError)"), False, "failed"),
-    ],
-)
-def test_a_released_run_is_judged_by_its_ranks(folder, monkeypatch, phases, writes, expected):
-    now = [0.0]
-
-    def write_beats():
-        for rank, phase in enumerate(phases):
-            beat = HeartbeatRecord(rank, "gpu-0", 1, 3, phase, 0.0, 600.0, now[0])
-            write_atomic(folder / f"heartbeats/rank-{rank:05}.json", json.dumps(asdict(beat)).encode())
-
-    def sleep(seconds):
-        now[0] += seconds
-        if writes and now[0] > (60 if is_remote(folder) else 5):
-            write_beats()
-
-    write_beats()
-    monkeypatch.setattr(state, "time", Mock(wraps=time, sleep=sleep, monotonic=lambda: now[0]))
-    name, error = summarise(folder)
-    assert (name, "(rank 1), computing (ended by UserError)" in (error or "")) == (expected, expected == "failed")
 
 
 def test_status_needs_no_torch(tmp_path):
