@@ -22,7 +22,7 @@ from faceloom.exports.outcomes import committed_blocks
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import filled_tars
 from faceloom.storage.location import location
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from tests.archives import unpack

@@ -15,7 +15,7 @@ from faceloom.shards.loader import resume
 from faceloom.shards.plan import Plan
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names, resolve
-from faceloom.training.checkpoints.files import Checkpoint, list_checkpoint_folders, read_checkpoint, read_if_complete
+from faceloom.training.checkpoint_files import Checkpoint, list_checkpoint_folders, read_checkpoint, read_if_complete
 from faceloom.training.config import ParallelConfig
 from faceloom.training.job import Job
 from faceloom.training.position import Position

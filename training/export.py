@@ -44,7 +44,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, move_folder
 from faceloom.training.batches.towers import TowerIdentity, describe_towers, serialise_towers
-from faceloom.training.checkpoints.files import Checkpoint, compute_crc32c, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoint_files import Checkpoint, compute_crc32c, latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.model_tensors import iter_model_tensors
 from faceloom.training.checkpoints.release_components import (
     copy_siglip,

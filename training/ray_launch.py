@@ -27,7 +27,7 @@ from faceloom.runtime.nodes.roster import watch_nodes
 from faceloom.runtime.nodes.shutdown import disconnect
 from faceloom.storage import board
 from faceloom.storage.urls import file_system, is_remote
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.course import count_done_steps, find_start_checkpoint
 from faceloom.training.distributed.cluster_capacity import wait_for_room
 from faceloom.training.distributed.gpus import count_ranks

@@ -6,7 +6,7 @@ The record, ``run.json``, identifies the run. The lineage lets a takedown find t
 
     run.json          configuration, datasets, skipped samples, initial weights and launcher
     lineage.parquet   the samples of this run and of the runs that it started from, for takedowns
-    checkpoints/      step-00000200 … (see faceloom.training.checkpoints.files)
+    checkpoints/      step-00000200 … (see faceloom.training.checkpoint_files)
     metrics.jsonl     one line per report; tensorboard/ holds the same
     log.jsonl         the progress, warnings and errors that the run has printed
     validation/       videos of held-out samples

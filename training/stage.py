@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.training.batches.prepared import PreparedBatch
-from faceloom.training.checkpoints.files import Checkpoint
+from faceloom.training.checkpoint_files import Checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import OptimizerConfig, StageConfig, TrainConfig
 from faceloom.training.cpu_models.muon import Muon

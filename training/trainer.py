@@ -32,8 +32,8 @@ from faceloom.storage.whole_files import remove_folder
 from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import Batches, TrainingData
 from faceloom.training.batches.prepared import PreparedBatch
+from faceloom.training.checkpoint_files import Checkpoint
 from faceloom.training.checkpoints.disk_space import SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space
-from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.checkpoints.store import INTERIM
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.collective_errors import run_on_rank_zero

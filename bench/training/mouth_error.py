@@ -31,7 +31,7 @@ from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import PreparedBatch, Recipe
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.sampling import DDIM, sample

@@ -14,7 +14,7 @@ import psutil
 import pytest
 import yaml
 
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.runs.status import read_status
 from tests.e2e import slurm_jobs
 from tests.e2e.command import BARE, CHEAP_SETTINGS, committed, environment_with, lives, tree

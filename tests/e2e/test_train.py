@@ -26,7 +26,7 @@ from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.training import ray_launch
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.runs.status import suggest_resume

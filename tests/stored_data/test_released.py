@@ -17,7 +17,7 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.video import decode_video
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from tests import fetched
 from tests.archives import unpack
 from tests.conftest import Run

@@ -16,7 +16,7 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.storage.location import location
 from faceloom.training import export as exporting
 from faceloom.training.batches.towers import identify_tower, serialise_towers
-from faceloom.training.checkpoints.files import read_checkpoint
+from faceloom.training.checkpoint_files import read_checkpoint
 from faceloom.training.checkpoints.release_drawings import drawings_note
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import CheckpointConfig, ModelConfig, TrainConfig

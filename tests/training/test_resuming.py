@@ -11,7 +11,7 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
-from faceloom.training.checkpoints import files as checkpoint
+from faceloom.training import checkpoint_files as checkpoint
 from faceloom.training.checkpoints import store
 from faceloom.training.job import Job
 from faceloom.training.trainer import train

@@ -25,8 +25,8 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from faceloom.takedown.takedown import reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.checkpoints import disk_space
-from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.checkpoints.store import _CheckpointWriter
 from faceloom.training.config import MetricsConfig
 from faceloom.training.left_out import LeftOutSamples

@@ -15,7 +15,7 @@ from torch import Tensor
 from torch.distributed.checkpoint.filesystem import FileSystemReader
 from torch.distributed.checkpoint.state_dict_loader import load as dcp_load
 
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.stage import Stage

@@ -22,7 +22,7 @@ from torch import nn
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
-from faceloom.training.checkpoints.files import list_checkpoint_folders, read_if_complete
+from faceloom.training.checkpoint_files import list_checkpoint_folders, read_if_complete
 from faceloom.training.checkpoints.store import Checkpoints, measure_free_bytes
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.collective_errors import raise_on_all_ranks

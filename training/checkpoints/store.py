@@ -1,8 +1,8 @@
 """Save and load the checkpoints of a training run. Saving is atomic, and any number of ranks can resume from the result.
 
-``files.py`` describes a checkpoint's folder, its record and its facts. The folder is written under a temporary name,
-and renamed once rank 0 sees the files of all ranks. A folder with the final name was therefore complete. Remote storage
-cannot rename, so there the record is uploaded last, and a folder without it does not count.
+``training/checkpoint_files.py`` describes a checkpoint's folder, its record and its facts. The folder is written under
+a temporary name, and renamed once rank 0 sees the files of all ranks. A folder with the final name was therefore
+complete. Remote storage cannot rename, so there the record is uploaded last, and a folder without it does not count.
 
 Checkpoints hold no state of random number generators, because all randomness depends only on the seed and on a sample's
 position in the run.
@@ -44,7 +44,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, file_sizes, make_folder, move_folder, remove_folder, write_atomic
-from faceloom.training.checkpoints.files import (
+from faceloom.training.checkpoint_files import (
     SKIPPING_MESSAGE,
     Checkpoint,
     UnreadableCheckpointError,

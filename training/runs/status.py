@@ -11,13 +11,21 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from faceloom.errors import UserError
 from faceloom.host.launchers import RankLauncher, format_train_command
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import find_free_name, format_command
 from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.terminal import printable
 from faceloom.runtime.jobs.state import JobStatus
+from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, read_bytes
+from faceloom.training.checkpoint_files import (
+    SKIPPING_MESSAGE,
+    Checkpoint,
+    find_first_complete,
+    list_checkpoint_folders,
+)
 from faceloom.training.reports.run_log import read_warnings
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, METRICS, read_record
 from faceloom.training.runs.known_settings import SPLIT_KEY, find_run_record
@@ -36,8 +44,12 @@ def read_status(run: Path) -> dict[str, Any]:
     record = read_record(run)
     total_steps = sum(stage["steps"] for stage in record["config"]["stages"])
     complete_status = JobStatus("train", "train", "complete")
-    job_status = complete_status if _find_latest_checkpoint(run)[1] >= total_steps else read_run_state(run)
-    checkpoint, saved_step = _find_latest_checkpoint(run)  # reading the state may have taken a while
+    checkpoint, damage = _find_resumable(run)
+    job_status = complete_status
+    if not checkpoint or checkpoint.step < total_steps:
+        job_status = read_run_state(run)
+        checkpoint, damage = _find_resumable(run)  # reading the state may have taken a while
+    saved_step = checkpoint.step if checkpoint else 0
     if is_complete := saved_step >= total_steps:
         job_status = complete_status
 
@@ -63,14 +75,15 @@ def read_status(run: Path) -> dict[str, Any]:
         "stage": report.get("stage"),
         "stage_left_s": left_s,
         "loss": report.get("loss"),
-        "checkpoint": checkpoint and str(checkpoint),
+        "checkpoint": checkpoint and str(checkpoint.path),
+        "damaged_checkpoints": damage,
         "held_out": record.get("held_out"),
         SPLIT_KEY: record.get(SPLIT_KEY),
         "validation": latest_reports.get("held_out"),
         "videos": next(map(str, _list_step_folders(run / "validation")), None),
         "warnings": read_warnings(run),
         LAUNCHER_KEY: asdict(launcher) | {"recorded": LAUNCHER_KEY in record},
-        "next": suggest_export(checkpoint, "lora" in record["config"])
+        "next": suggest_export(checkpoint.path, "lora" in record["config"])
         if checkpoint and is_complete
         else resume_command,
     }
@@ -88,7 +101,10 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     yield f"{status['state']}{since_text}: step {status['step']} of {status['steps']}{loss_text}{time_left_text}"
     if status["error"]:
         yield f"error: {status['error']}"
-    yield f"checkpoint: {status['checkpoint'] or 'none yet'}"
+    for problem in status["damaged_checkpoints"]:
+        yield f"warning: {SKIPPING_MESSAGE % printable(problem)}"
+    no_checkpoint_text = "all are damaged; restore one from a backup" if status["damaged_checkpoints"] else "none yet"
+    yield f"checkpoint: {status['checkpoint'] or no_checkpoint_text}"
     split_text = f"{_SPLIT_UNITS[status[SPLIT_KEY]['by']]} of " if status[SPLIT_KEY] else ""
     yield f"held out: {split_text}{status['held_out'] or 'nothing'}"
     if values := status["validation"]:
@@ -147,12 +163,19 @@ def suggest_export(checkpoint: Path, is_adapter: bool) -> str:
     return format_command("export", checkpoint, *layout, "--out", find_free_name(name))
 
 
-def _find_latest_checkpoint(run: Path) -> tuple[Path | None, int]:
-    """Return the folder and the step of the newest complete checkpoint, or ``(None, 0)`` if there is none."""
-    checkpoint = next(
-        (folder for folder in _list_step_folders(run / CHECKPOINTS) if (folder / CHECKPOINT_RECORD).is_file()), None
-    )
-    return checkpoint, int(checkpoint.name.removeprefix("step-")) if checkpoint else 0
+def _find_resumable(run: Path) -> tuple[Checkpoint | None, list[str]]:
+    """Return the checkpoint that a resume would use, if any, and what is wrong with each newer one.
+
+    Checksums are not verified, because that would read the whole checkpoint.
+    """
+    damage = []
+
+    def note_damage(path: Path, error: UserError) -> None:
+        # A remote checkpoint gets its record last, so one without a record is an upload that has not finished.
+        if not is_remote(path) or CHECKPOINT_RECORD in file_names(path):
+            damage.append(str(error))
+
+    return find_first_complete(list_checkpoint_folders(run / CHECKPOINTS), note_damage), damage
 
 
 def _read_reports(run: Path) -> Iterator[dict[str, Any]]:

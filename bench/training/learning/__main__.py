@@ -65,7 +65,7 @@ from bench.training.learning.scoring import measure_darkness, score_lips
 from bench.training.learning.strangers import Strangers
 from faceloom.config import load
 from faceloom.errors import UserError
-from faceloom.training.checkpoints.files import Checkpoint, latest_checkpoint
+from faceloom.training.checkpoint_files import Checkpoint, latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.export import export
 from faceloom.training.job import Job

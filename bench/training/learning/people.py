@@ -27,7 +27,7 @@ from faceloom.splits.in_place import _build_skip_list, _read_training_samples
 from faceloom.splits.split import _find_groups
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.objective import velocity_loss

@@ -18,7 +18,7 @@ from faceloom.shards.schema import FPS, WIDTH
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, read_points_px
 from faceloom.training.batches.prepared import Recipe
-from faceloom.training.checkpoints.files import Checkpoint
+from faceloom.training.checkpoint_files import Checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.sampling import sample

@@ -14,7 +14,7 @@ import torch
 
 import faceloom.training.checkpoints.store
 from faceloom.errors import UserError
-from faceloom.training.checkpoints.files import latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.distributed.parallel import Strategy, finish, parallelize, start
 from faceloom.training.distributed.state import optimizer_state, trainable_state

@@ -11,7 +11,7 @@ import faceloom.training.checkpoints.store
 from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.training.checkpoints.files import latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.distributed.parallel import finish, start
 from tests import s3 as faults

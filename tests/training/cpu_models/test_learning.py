@@ -9,7 +9,7 @@ from bench.training.learning.puppets import write_puppets
 from bench.training.learning.scoring import measure_darkness, score_lips
 from faceloom.config import load
 from faceloom.training import stage
-from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.export import export, trained_weights
 from faceloom.training.job import Job

@@ -12,8 +12,8 @@ import pytest
 import faceloom
 from faceloom.errors import UserError
 from faceloom.training import trainer
+from faceloom.training.checkpoint_files import latest_checkpoint
 from faceloom.training.checkpoints import store
-from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.checkpoints.store import Checkpoints
 from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed import parallel

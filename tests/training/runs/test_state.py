@@ -8,6 +8,7 @@ import sys
 import time
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -15,6 +16,8 @@ import pytest
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.slurm import RETRY_EXIT_CODE
 from faceloom.runtime.jobs import lease_file
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.training import ray_launch
 from faceloom.training.distributed import heartbeat
 from faceloom.training.runs.state import RunStateWriter
@@ -144,7 +147,50 @@ def test_another_hosts_run_is_judged_by_its_renewals_not_by_its_clock(folder, mo
     assert summarise(folder) == ("stopped", None)
 
 
+def test_the_checkpoint_is_the_one_that_a_resume_uses(dataset, tmp_path):
+    job = short_job(dataset, tmp_path / "run", steps=4, checkpoint={"every": 1, "keep": 4})
+    assert train(job)
+    first, second, third, last = sorted((job.out / "checkpoints").glob("step-*"))
+    for file in last.iterdir():
+        file.write_bytes(b"")
+    os.truncate(next(third.glob("*.distcp")), 100)
+    (second / ".metadata").unlink()
+
+    status = read_status(job.out)
+
+    assert (status["state"], status["checkpoint"]) == ("stopped", str(first))
+    assert status["next"] == f"faceloom train --out {job.out} --resume"
+    warnings = [line for line in describe_status(status) if line.startswith("warning:")]
+    assert [path.name in line for path, line in zip((last, third, second), warnings, strict=True)] == [True] * 3
+
+    steps = []
+    with before_steps({step: partial(steps.append, step) for step in range(4)}):
+        assert train(job)
+    assert steps == [1, 2, 3]
+    status = read_status(job.out)
+    assert (status["state"], status["checkpoint"], status["damaged_checkpoints"]) == ("complete", str(last), [])
+
+
+def write_checkpoint(run, step, content=b"weights"):
+    make_folder(path := run / f"checkpoints/step-{step:08}")
+    write_atomic(path / "__0_0.distcp", content)
+    record = {"step": step, "facts": {}, "files": {"__0_0.distcp": {"bytes": len(b"weights"), "crc32c": 0}}}
+    write_atomic(path / "checkpoint.json", json.dumps(record).encode())
+    return path
+
+
+def test_a_checkpoint_without_a_record_is_damaged_unless_it_is_being_uploaded(folder):
+    write_checkpoint(folder, 3, b"")
+    assert "checkpoint: all are damaged" in "\n".join(describe_status(read_status(folder)))
+
+    intact = write_checkpoint(folder, 6)
+    (write_checkpoint(folder, 9) / "checkpoint.json").unlink()
+    status = read_status(folder)
+    assert (status["checkpoint"], len(status["damaged_checkpoints"])) == (str(intact), 0 if is_remote(folder) else 1)
+
+
 def test_status_needs_no_torch(tmp_path):
+    write_checkpoint(tmp_path, 3)
     program = "import sys; sys.modules['torch'] = None; from faceloom.cli import main; main(sys.argv[1:])"
     line = [sys.executable, "-c", program, "status", write_run(tmp_path), "--json"]
     assert json.loads(subprocess.run(line, capture_output=True, check=True).stdout)["state"] == "stopped"

@@ -1,4 +1,4 @@
-"""Find the complete checkpoints of a training run, and read their records. This needs no process group.
+"""Find the complete checkpoints of a training run, and read their records. Importing this does not import torch.
 
 A folder such as ``step-00000200/`` holds what ``torch.distributed.checkpoint`` writes (``.metadata`` and one
 ``.distcp`` file per rank) and the record ``checkpoint.json``. The record has the step, the size and CRC32C of every
@@ -7,7 +7,7 @@ file, and the facts.
 
 import json
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +15,6 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import google_crc32c
-from torch.distributed.checkpoint.filesystem import FileSystemReader
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
@@ -46,6 +45,8 @@ class Checkpoint:
         Args:
             part: The section, such as ``model`` or ``ema``. In these two, the names are those of parameters.
         """
+        from torch.distributed.checkpoint.filesystem import FileSystemReader
+
         prefix = f"{part}."
         with _open_metadata_folder(self.path) as folder:
             tensor_metadata = FileSystemReader(folder).read_metadata().state_dict_metadata
@@ -102,15 +103,25 @@ def compute_crc32c(path: Path) -> int:
     return checksum
 
 
-def find_first_complete(paths: Iterable[Path]) -> Checkpoint | None:
-    """Return the first complete checkpoint among ``paths``, or None. Incomplete ones before it are logged."""
+def _log_skipped(_: Path, error: UserError) -> None:
+    logger.warning(SKIPPING_MESSAGE, error)
+
+
+def find_first_complete(
+    paths: Iterable[Path], on_skip: Callable[[Path, UserError], None] = _log_skipped
+) -> Checkpoint | None:
+    """Return the first complete checkpoint among ``paths``, or None.
+
+    Args:
+        on_skip: Gets each incomplete one before it, and what is wrong with it. By default, that is logged.
+    """
     for path in paths:
         try:
             return read_checkpoint(path)
         except UnreadableCheckpointError:
             raise
         except UserError as error:
-            logger.warning(SKIPPING_MESSAGE, error)
+            on_skip(path, error)
     return None
 
 
