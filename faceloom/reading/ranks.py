@@ -102,6 +102,19 @@ def is_called_by_data_loader() -> bool:
     return any(_get_module_name(frame) == "torch.utils.data._utils.fetch" for frame in _walk_stack())
 
 
+def is_pass_discarded() -> bool:
+    """Return whether torchdata's ``StatefulDataLoader`` is replaying a pass that had finished, only to discard it.
+
+    It replays a pass from the start if its last snapshot is from there, or if Accelerate's wrapper hides the sampler's
+    state. This relies on internals, as found in torchdata 0.11.
+    """
+    return any(
+        _get_module_name(frame) == "torchdata.stateful_dataloader.stateful_dataloader"
+        and (frame.f_locals.get("next_iter_state") or {}).get("_iterator_finished")
+        for frame in _walk_stack()
+    )
+
+
 def resume_in_lightning() -> None:
     """Make a calling Lightning loop load its pending loader states now. Outside Lightning, this does nothing.
 
@@ -193,6 +206,32 @@ class EpochCounter:
             self.next_epoch = epoch
             self.was_set = True
             self._is_pinned = True
+
+    def restore(self, next_epoch: int) -> None:
+        """Restore a saved ``next_epoch``, unless the user has set the epoch of the next pass."""
+        if not self._is_pinned:
+            self.next_epoch = next_epoch
+
+    def resume(self, epoch: int, caller: CallingFramework) -> None:
+        """Count a restored pass of this epoch as begun.
+
+        If the user has set another epoch, that is kept for the next pass, because the restored one may have no batches
+        left.
+        """
+        if not self._is_pinned or self.next_epoch == epoch:
+            self.next_epoch = epoch + 1
+            self._is_pinned = False
+        self._last = caller.epoch if caller.framework else None
+
+    def skip(self, caller: CallingFramework) -> int:
+        """Start a pass that will be discarded, and return an epoch for it.
+
+        It does not use up an epoch that the user has set, or that comes from a framework which splits the data.
+        """
+        epoch = self.next_epoch
+        if not self._is_pinned and not caller.splits:
+            self.resume(epoch, caller)
+        return epoch
 
     def begin(self, caller: CallingFramework) -> int:
         """Start a pass and return its epoch. A pass counts even if it is abandoned early."""

@@ -14,10 +14,11 @@ yields all batches.
 import hashlib
 import warnings
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
 from functools import lru_cache
 from itertools import accumulate
-from typing import Protocol
+from typing import Any, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -31,6 +32,7 @@ from faceloom.reading.ranks import (
     has_accelerator,
     is_called_by_lightning,
     is_called_by_script,
+    is_pass_discarded,
 )
 from faceloom.shards.plan import DatasetShape, Draw, EpochOrder, Plan, draw_numbers, permutation
 
@@ -82,6 +84,57 @@ class _BatchSizeWithState(int):
     groups: ShapeGroups
     seed: int
     epochs: EpochCounter
+
+
+@dataclass
+class _PassPosition:
+    """How far one pass of a sampler has come.
+
+    Attributes:
+        epoch: The pass's epoch. It is None until the first batch is requested, because a ``DataLoader`` also creates
+            passes that it never reads.
+        framework_epoch: The epoch according to the framework, when the pass began.
+        step: The number of batches that this rank has got.
+        num_steps: The number of batches that it gets in the whole pass.
+    """
+
+    epoch: int | None = None
+    framework_epoch: int = 0
+    step: int = 0
+    num_steps: int = 0
+
+
+class _ResumablePass(Iterator[list[int]]):
+    """One pass of a sampler, whose position torchdata's ``StatefulDataLoader`` saves and restores.
+
+    Args:
+        iter_batches: Yields the batches from a position on, and advances that position.
+    """
+
+    def __init__(self, iter_batches: Callable[[_PassPosition], Iterator[list[int]]], epochs: EpochCounter) -> None:
+        self._iter_batches = iter_batches
+        self._epochs = epochs
+        self._position = _PassPosition()
+        self._batches = iter_batches(self._position)
+
+    def __next__(self) -> list[int]:
+        return next(self._batches)
+
+    def state_dict(self) -> dict[str, Any]:
+        """Return the position of the pass."""
+        return asdict(self._position)
+
+    def load_state_dict(self, state: Mapping[str, Any]) -> None:
+        """Continue from a position that :meth:`state_dict` returned."""
+        caller = find_calling_framework()
+        position = _PassPosition(**state)
+        if caller.framework == "lightning" and caller.epoch > position.framework_epoch:
+            # The state is from the last batch of an epoch. Lightning restores it, but reads it as the next epoch.
+            position = _PassPosition()
+        if position.epoch is not None:
+            self._epochs.resume(position.epoch, caller)
+        self._position = position
+        self._batches = self._iter_batches(position)
 
 
 class ShapeSampler(torch.utils.data.Sampler[list[int]]):
@@ -142,6 +195,22 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
 
     epoch = property(lambda self: self._epochs.next_epoch, set_epoch)
 
+    def state_dict(self) -> dict[str, int]:
+        """Return the epoch of the next pass. The position within a pass is in the ``state_dict`` of its iterator."""
+        return {"next_epoch": self._epochs.next_epoch}
+
+    def load_state_dict(self, state: Mapping[str, int] | None) -> None:
+        """Restore what :meth:`state_dict` returned. An epoch from :meth:`set_epoch` takes priority.
+
+        Raises:
+            UserError: If the state is None, which torchdata passes if the loader's state has none for its sampler.
+        """
+        if state is None:
+            raise UserError(
+                "the loader's state has no position for this sampler; do not load it, and call set_epoch instead"
+            )
+        self._epochs.restore(state["next_epoch"])
+
     def __len__(self) -> int:
         _, world = find_calling_framework().find_effective_rank(*self._given)
         if world > 1 and is_called_by_script():
@@ -162,35 +231,54 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         return num_steps
 
     def __iter__(self) -> Iterator[list[int]]:
-        epoch = self._epochs.begin(caller := find_calling_framework())
+        return _ResumablePass(self._iter_batches, self._epochs)
+
+    def _iter_batches(self, position: _PassPosition) -> Iterator[list[int]]:
+        """Yield this rank's batches from a position on, and advance it.
+
+        Raises:
+            UserError: If the position is in the middle of a pass of another length.
+        """
+        if 0 < position.num_steps == position.step:
+            return
+        caller = find_calling_framework()
+        if position.epoch is None:
+            position.epoch = self._epochs.skip(caller) if is_pass_discarded() else self._epochs.begin(caller)
+            position.framework_epoch = caller.epoch
+        epoch = position.epoch
         rank, world = caller.find_effective_rank(*self._given, is_reading=True)
         self._has_split = world > 1
 
         # `__len__` had to guess whether Accelerate would split the batches. Warn if the guess has turned out wrong.
         if self._reported_total_length and self._has_split:
-            warnings.warn(_LENGTH_TOO_LONG_WARNING, stacklevel=2)
+            warnings.warn(_LENGTH_TOO_LONG_WARNING, stacklevel=3)
         elif self._reported_total_length is False and not self._has_split and caller.framework == "accelerate":
-            warnings.warn(_LENGTH_TOO_SHORT_WARNING, stacklevel=2)
+            warnings.warn(_LENGTH_TOO_SHORT_WARNING, stacklevel=3)
         self._reported_total_length = None
+
+        num_steps = self._count_steps(world)
+        if position.step and position.num_steps != num_steps:
+            raise UserError(
+                f"the loader's state is from the middle of an epoch of {position.num_steps} steps, but an epoch now has "
+                f"{num_steps}; resume with the same samples, batch size and number of ranks"
+            )
+        position.num_steps = num_steps
 
         orders, starts = _make_orders(self._groups, self._seed)
         shapes, turns = _shuffle_batches(self._batches_per_shape, self._seed, epoch)
-        for step in range(self._count_steps(world)):
+        for step in range(position.step, num_steps):
             # Ranks take the batches in turn. The last step wraps around, so that every rank gets a batch.
             batch = (step * world + rank) % len(shapes)
             order = orders[shapes[batch]]
             index_offset = starts[shapes[batch]]
-            first_position = int(turns[batch]) * self._batch_size
+            first_draw = int(turns[batch]) * self._batch_size
             # Fill up a short batch if Accelerate splits the batches. It would otherwise drop the batch along with its
             # neighbours, or fill it with samples of another shape.
-            stop = (
-                first_position + self._batch_size
-                if caller.splits
-                else min(first_position + self._batch_size, len(order))
-            )
+            stop = first_draw + self._batch_size if caller.splits else min(first_draw + self._batch_size, len(order))
+            position.step = step + 1
             yield [
-                DrawnIndex(index_offset + order.at(epoch * len(order) + position % len(order))[1])
-                for position in range(first_position, stop)
+                DrawnIndex(index_offset + order.at(epoch * len(order) + draw % len(order))[1])
+                for draw in range(first_draw, stop)
             ]
 
     def _divide(self, count: int, divisor: int) -> int:
