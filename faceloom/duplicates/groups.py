@@ -107,7 +107,7 @@ def read_kept_tracks(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | 
         tables.append(table.select(list(_LEDGER_COLUMN_TYPES)).cast(pa.schema(_LEDGER_COLUMN_TYPES.items())))
     ledger = pa.concat_tables(tables) if tables else pa.schema(_LEDGER_COLUMN_TYPES.items()).empty_table()
 
-    # Early versions stored the checksums only with the analysis.
+    # A ledger may lack the checksums, which the analysis has too.
     checksums = ledger["file_checksum"]
     if blocks_without_checksums:
         stored_rows = read_stored_checksums(root, blocks_without_checksums)
