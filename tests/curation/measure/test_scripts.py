@@ -1,0 +1,46 @@
+"""A measure or layer that is defined in a script or notebook is recognised as unchanged, and reaches the workers."""
+
+import subprocess
+import sys
+
+from tests.e2e.command import environment_with
+
+IMPORTS = """
+import dataclasses, pickle, types, typing
+import pydantic
+from faceloom import Layer, Measure
+from faceloom.curation.measure.loading.code import SerialisedMeasure, hash_script_measure
+from faceloom.curation.measure.loading.own import DeclaredMeasure
+"""
+WITH_SETTINGS = """
+class Options(pydantic.BaseModel):
+    power: int = 2
+    def apply(self, x): return x ** self.power + 7
+
+class Mine(Measure):
+    gain: float = 1.0
+    options: Options | None = None
+    def __call__(self, window): return {"level": self.gain * 3}
+
+class Arrays(Layer):
+    gain: float = 1.0
+    def __call__(self, window): return {"level": self.gain}
+
+print(hash_script_measure(Mine()), hash_script_measure(Arrays()))
+"""
+
+
+def run_script(*cells, seed=0):
+    """Return the lines that the cells print as the script of a new process."""
+    command = [sys.executable, "-c", IMPORTS + "".join(cells)]
+    environment = environment_with({"PYTHONHASHSEED": str(seed)})
+    return subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+
+
+def test_a_class_with_settings_changes_only_with_its_code():
+    changes = [("* 3", "* 4"), ("+ 7", "+ 8"), ("int = 2", "int = 3")]
+    first, on_other_lines, *changed = run_script(
+        WITH_SETTINGS, WITH_SETTINGS, *(WITH_SETTINGS.replace(*change) for change in changes)
+    )
+    assert [first] == [on_other_lines] == run_script(WITH_SETTINGS, seed=1)
+    assert len({first, *changed}) == 1 + len(changes)
