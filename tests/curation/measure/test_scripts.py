@@ -44,3 +44,24 @@ def test_a_class_with_settings_changes_only_with_its_code():
     )
     assert [first] == [on_other_lines] == run_script(WITH_SETTINGS, seed=1)
     assert len({first, *changed}) == 1 + len(changes)
+
+
+def test_the_order_of_a_set_and_the_address_of_a_tensor_do_not_count():
+    script = """
+import torch
+class Mine(Measure):
+    def __call__(self, window): return USED
+
+for USED in (
+    types.SimpleNamespace(names={"a", "b", "c", "d", "e"}),
+    types.SimpleNamespace(names={"a", "b", "c", "d", "f"}),
+    torch.tensor([1.0, 2.0], dtype=torch.bfloat16),
+    torch.tensor([1.0, 3.0], dtype=torch.bfloat16),
+    (torch.manual_seed(0), torch.nn.Linear(2, 2))[1],
+    (torch.manual_seed(1), torch.nn.Linear(2, 2))[1],
+):
+    print(hash_script_measure(Mine()))
+"""
+    hashes = run_script(script)
+    assert len(set(hashes)) == 6
+    assert run_script(script, seed=1) == hashes
