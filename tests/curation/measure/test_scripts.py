@@ -65,3 +65,27 @@ for USED in (
     hashes = run_script(script)
     assert len(set(hashes)) == 6
     assert run_script(script, seed=1) == hashes
+
+
+def test_a_run_leaves_the_classes_of_a_notebook_as_they_are():
+    first, again, changed, *results = run_script("""
+@dataclasses.dataclass
+class Range:
+    low: int = 1
+
+RANGE, SCALE = Range(), 2
+
+class Mine(Measure):
+    statistics = {"level": ("levels", "a number")}
+    def __call__(self, window): return {"level": SCALE * RANGE.low}
+
+results = []
+for SCALE in (2, 2, 3):
+    declared = DeclaredMeasure.from_measure(Mine())
+    declared.fetch()
+    print(declared.declaration.code)
+    results.append(declared.open("cpu").measure(None)["level"])
+print(*results, sep="\\n")
+""")
+    assert first == again != changed
+    assert results == ["2", "2", "3"]
