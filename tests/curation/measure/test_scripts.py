@@ -89,3 +89,21 @@ print(*results, sep="\\n")
 """)
     assert first == again != changed
     assert results == ["2", "2", "3"]
+
+
+def test_an_annotation_may_name_what_only_type_checkers_import(tmp_path):
+    path = str(tmp_path / "measure.pickle")
+    run_script(f"""
+if typing.TYPE_CHECKING:
+    from faceloom import Window
+
+def double(window: Window) -> int: return 2 * window
+
+class Mine(Layer):
+    gain: int = 1
+    def __call__(self, window: Window): return self.gain * double(window)
+
+with open({path!r}, "wb") as file:
+    pickle.dump(SerialisedMeasure.from_measure(Mine(gain=5)), file)
+""")
+    assert run_script(f"with open({path!r}, 'rb') as file: print(pickle.load(file).load_measure()(3))") == ["30"]
