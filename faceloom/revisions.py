@@ -7,7 +7,7 @@ revision differs.
 If the same input now produces different content, record that in one of two ways. ``tests/stored_data`` fails if you forget.
 
 - If curation has been improved, and old and new samples may share a dataset, raise ``history.fixes`` in
-  ``curation/stored_settings.py``, once per release, and name the release in ``DatasetRecord.begun_by``. Older datasets
+  ``curation/stored_settings.py``, once per release, and name the release in ``shards/migrations.py``. Older datasets
   can then still grow, and record which version has made each block. Also change the key of any stored analysis that is
   affected.
 - Otherwise raise a revision. Each constant below starts as ``"0.1.0"``, the release that introduced revisions, and is

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from faceloom import add_ons
+from faceloom.builder.migrations import list_outdated_settings
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.recipe import BuildRecipe, select_passed
 from faceloom.config import leaves, load, values
@@ -22,7 +23,7 @@ from faceloom.curation.config import CurationConfig, attach_measures, own_measur
 from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.curation.reconfiguration import reconfigured
-from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
+from faceloom.curation.stored_settings import has_former_cpu_flow
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.storage.urls import is_remote
@@ -34,8 +35,6 @@ if TYPE_CHECKING:
 
 _UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 """The prefixes of the settings for which :func:`recover_recipe` makes no override."""
-_LENGTH_SETTINGS = ("export.frames", "export.takes", "export.fps", "window.min_frames")
-"""Settings that follow from the lengths of the exported clips."""
 _TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
 """Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
 _SEARCH_SWITCHES = ("video.vet", "overlays.watermarks", "overlays.probe")
@@ -93,19 +92,12 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     # These three settings play no part in telling the variants apart, so each variant gets the build's own values.
     ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
     is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
-    # An earlier release chose the large RAFT model on CPUs, which was not the user's choice either.
     is_hardware_flow |= has_former_cpu_flow(config.flow, cpu_flow.model_copy(update=ignored_fields))
     has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
         update=ignored_fields
     )
     has_custom_flow = not is_hardware_flow and config.flow.model != "none"
-    # A build of an earlier release has no `export.frames`, and its window lengths may differ from those that --frames
-    # gives now. They must not become overrides, which would take precedence over --frames in the rebuild.
-    skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * has_former_window_lengths(config)
-    # Earlier releases did not measure the audio for every trainer. A rebuild must not inherit that, or its clips could
-    # be out of sync.
-    if recipe.target and not config.sound.measure:
-        skipped_prefixes += ("sound.",)
+    skipped_prefixes = (*_UNRECOVERED_PREFIXES, *list_outdated_settings(config))
 
     # Some settings are named even if they equal the default, because the default changes with the circumstances. The
     # hardware would choose the flow's scale, iterations and stride. And a user's `crf` or `preset` turns `constant_qp`

@@ -66,7 +66,7 @@ def copies(
     if relations.unsigned:
         uncompared_text = pluralize(relations.unsigned, "track was", "tracks were", grouped=True)
         typer.echo(
-            f"{uncompared_text} not compared, because an earlier version of Faceloom stored no fingerprint for them",
+            f"{uncompared_text} not compared, because the dataset has no fingerprint for them",
             err=True,
         )
     if relations.recognised < relations.clips:

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.builder.display import format_summary_line
+from faceloom.builder.person.migrations import find_split_people
 from faceloom.builder.person.query import PersonQuery, describe_unused_photo, suggest_new_build
 from faceloom.builder.person.totals import PerPersonTotals, count_per_person
 from faceloom.builder.request import BuildRequest
@@ -25,7 +26,6 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
-from faceloom.people.former_ids import find_split_off_people
 from faceloom.people.lease import lease_people_table
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
@@ -178,40 +178,11 @@ class _PersonSearch:
     def _find_by_name(self, id_or_name: str, failure_reason: str) -> list[str]:
         """Return the ids of the people with an id or name, or raise :class:`UserError` with ``failure_reason``."""
         ids = find_people_by_name(self.people, id_or_name)
-        if ids := sorted({*ids, *self._find_split_people(id_or_name, ids)}):
+        split_ids, notes = find_split_people(self.people, self.wanted.ids, id_or_name, ids)
+        self.notes.extend(notes)
+        if ids := sorted({*ids, *split_ids}):
             return ids
         raise UserError(f"--person {id_or_name}: {failure_reason}; pass a photo, or {self._listing}")
-
-    def _find_split_people(self, id_or_name: str, ids: Collection[str]) -> set[str]:
-        """Return the people into whom an id of an earlier release was split, and add notes on the doubtful ones.
-
-        Args:
-            ids: The people who have the id or name now.
-        """
-        # An earlier release clustered faces less strictly, so face tracks may have left the id that the user knows.
-        # ``whole_ids`` are the people who consist only of such face tracks, and ``mixed_ids`` those who have others
-        # too.
-        whole_ids, mixed_ids = find_split_off_people(self.people, {id_or_name, *ids})
-        if not (split_ids := (whole_ids | mixed_ids).difference(ids)):
-            return set()
-        face_tracks = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *split_ids], pa.string())))
-        rows = face_tracks.group_by(["person", "person_name", "chosen"]).aggregate([]).to_pylist()
-
-        # A name does not choose somebody who has another name now.
-        if id_or_name not in self.wanted.ids:
-            split_ids -= {row["person"] for row in rows if row["person_name"]}
-
-        # A person of ``mixed_ids`` may be a stranger, and is normally not accepted. The exception is one who is already
-        # chosen together with all of ``ids``, such as a person of ``whole_ids`` who has since gained new footage.
-        # Repeating the command must not remove that person from the export.
-        chosen_ids = {row["person"] for row in rows if row["chosen"]} if has_person_choice(self.people) else set()
-        accepted_ids = split_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
-        self.notes.extend(
-            f"note: {person} has some footage that belonged to {id_or_name}, but was excluded; if it is the same "
-            f"person, add --person {person}"
-            for person in sorted(split_ids - accepted_ids - set(self.wanted.ids))
-        )
-        return accepted_ids
 
     def _find_by_photos(
         self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto], named_ids: Collection[str]

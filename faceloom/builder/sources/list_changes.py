@@ -14,7 +14,6 @@ video count again after its file was overwritten.
 """
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
@@ -27,11 +26,10 @@ from faceloom.arrow.flags import to_numpy_mask
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.comparison import SourceComparison
 from faceloom.builder.sources.listing import is_video_list
-from faceloom.curation.manifest.clips import open_manifest
+from faceloom.builder.sources.migrations import guess_list_ownership
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, hash_version
 from faceloom.curation.plan import CurationPlan
 from faceloom.curation.planning.revisions import hash_manifest_sources
-from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.ingest.changes.changed_files import format_source_note
 from faceloom.ingest.changes.tables import hash_originals, is_in_array, look_up_sources, stamp_paths
@@ -194,8 +192,8 @@ class Relisting:
         sources = self.new_sources["source"]
         list_id = hash_version(str(resolve(footage)))
         last_seen = look_up_sources(self.new_sources, clips["source"])
-        is_owned = to_numpy_mask(pc.equal(last_seen["list"], list_id)) | self._guess_ownership(
-            footage, to_numpy_mask(last_seen["list"].is_null())
+        is_owned = to_numpy_mask(pc.equal(last_seen["list"], list_id)) | guess_list_ownership(
+            self._clips, self._request.manifest, footage, to_numpy_mask(last_seen["list"].is_null())
         )
 
         # The file still counts as the same list if it has any of the entries that it owned, even with shifted times
@@ -230,20 +228,6 @@ class Relisting:
         )
         owners = pc.if_else(is_affected, np.where(has_foreign_clips, _NO_LIST, list_id), self.new_sources["list"])
         self.new_sources = with_columns(self.new_sources, list=owners)
-
-    def _guess_ownership(self, footage: Path, has_unknown_owner: Flags) -> Flags:
-        """Return a mask of the entries that the list ``footage`` probably owns, among those without a recorded owner.
-
-        Earlier releases recorded no owner. But they named the corpus after the list's stem, and kept the last run's
-        manifest. So the list is taken to own the entries of that corpus whose sources are in that manifest.
-        """
-        has_unknown_owner &= to_numpy_mask(pc.equal(self._clips["dataset"], footage.stem))
-        if has_unknown_owner.any():
-            with suppress(UserError):
-                return has_unknown_owner & is_in_array(
-                    self._clips["source"], pa.array(hash_manifest_sources(open_manifest(self._request.manifest)))
-                )
-        return np.zeros(len(has_unknown_owner), bool)
 
 
 def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:

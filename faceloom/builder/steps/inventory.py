@@ -9,6 +9,7 @@ captions outside the tars. Faceloom's readers account for both, but a plain tar 
 
 from pathlib import Path
 
+from faceloom.builder.migrations import accept_missing_copies
 from faceloom.curation.card.card import is_card_outdated, update_card
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.presence import forget_lost_files, raise_if_files_lost, update_inventory
@@ -17,7 +18,6 @@ from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.format.inventory import INVENTORY_NAME, has_file
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.prompts import PROMPTS_NAME
-from faceloom.shards.side_tables.worse_copies import COPIES_NAME
 
 
 def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
@@ -31,8 +31,7 @@ def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
             reported.
     """
     if not has_file(dataset, INVENTORY_NAME):
-        # An older version may have been killed before it looked for copies.
-        forget_lost_files(dataset, COPIES_NAME)
+        accept_missing_copies(dataset)
     if cuts_stills and has_file(dataset, INVENTORY_NAME):
         forget_lost_files(dataset, STILLS_NAME)
     raise_if_files_lost(dataset, exclude=[PROMPTS_NAME])

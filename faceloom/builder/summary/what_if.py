@@ -33,7 +33,7 @@ from faceloom.shards.side_tables.receipts import read_takedown_keys
 
 
 @dataclass(frozen=True)
-class SecondCut:
+class RebuildPrediction:
     """The prediction for a rebuild with other settings.
 
     Attributes:
@@ -53,7 +53,7 @@ class SecondCut:
 
 def predict_rebuild(
     dataset: Path, asked: BuildRecipe, hours: float, limit: int, samples: Path | None
-) -> SecondCut | None:
+) -> RebuildPrediction | None:
     """Predict the samples of a rebuild by selecting windows again from the stored analysis.
 
     Args:
@@ -102,7 +102,7 @@ def predict_rebuild(
                 "the stored analysis cannot predict the result if videos are split into other segments (video.piece_s)"
             )
         return None
-    return SecondCut(report_selection(dataset, config, hours * 3600, limit, samples), command)
+    return RebuildPrediction(report_selection(dataset, config, hours * 3600, limit, samples), command)
 
 
 def advise_check(dataset: Path, block_number: int, clip_id: str, overrides: Sequence[str]) -> str:
