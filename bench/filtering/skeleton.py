@@ -24,8 +24,8 @@ import numpy as np
 
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
+from faceloom.exports.body.skeleton import HEAD, NECK, POINTS
 from faceloom.exports.clips.poses import PoseModels
-from faceloom.landmarks.body.skeleton import HEAD, NECK, POINTS
 from faceloom.landmarks.landmarker import Box, landmarker_file
 
 PARTS = {"head": HEAD, "body": [i for i in range(20) if i not in (*HEAD, NECK)], "hands": list(range(20, POINTS))}

@@ -1,9 +1,10 @@
 """Export the samples of a dataset as folders of clips that other video trainers can read.
 
-Start with ``plan.py`` and ``runner.py``. The build's step is in ``faceloom/exports/building/step.py``.
+Start with ``plan.py`` and ``runner.py``. ``building/`` has the export's side of ``build --for``.
 
 ``trainers/`` has a module for each trainer, and ``targets/`` has what they share. ``selection/`` chooses the samples,
-``clips/`` cuts them, ``prompts/`` and ``references/`` add their texts and references, and ``tars/`` packs them.
+``clips/`` cuts them, ``body/`` tracks their skeletons,
+``prompts/`` and ``references/`` add their texts and references, and ``tars/`` packs them.
 ``updates/`` keeps an export in step with its dataset, and ``checks/`` implements ``--check``. ``options.py``
 declares the options, and ``migrations/`` converts stored data to today's forms.
 

@@ -7,10 +7,10 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
+from faceloom.exports.body.skeleton import HEAD
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
-from faceloom.landmarks.body.skeleton import HEAD
 from faceloom.landmarks.record import quantise
 from faceloom.video.frame_reader import FrameReader
 from tests import videos

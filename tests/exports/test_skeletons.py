@@ -6,8 +6,8 @@ import cv2
 import numpy as np
 import pytest
 
+from faceloom.exports.body.skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
-from faceloom.landmarks.body.skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
 from tests import fetched
 from tests.exports.real_faces import WOMAN, some_frames
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from faceloom.landmarks.body.networks import BodyModels
-from faceloom.landmarks.body.skeleton import POINTS
-from faceloom.landmarks.body.smoothing import hide_outside_points, smooth_skeleton
-from faceloom.landmarks.body.tracking import SkeletonTracker
+from faceloom.exports.body.networks import BodyModels
+from faceloom.exports.body.skeleton import POINTS
+from faceloom.exports.body.smoothing import hide_outside_points, smooth_skeleton
+from faceloom.exports.body.tracking import SkeletonTracker
 from faceloom.landmarks.landmarker import Box, Landmarker
 from faceloom.weights.node_models import bring_to_node
 

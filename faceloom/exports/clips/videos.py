@@ -18,6 +18,7 @@ from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.pipeline.fetch import LastSourceCache
+from faceloom.exports.body.skeleton import draw_skeleton
 from faceloom.exports.checks.repeats import RepeatedFrameMonitor, describe_too_few_frames, measure_repeat_fraction
 from faceloom.exports.clips.aligned_frames import read_warped_frames, track_face
 from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
@@ -31,7 +32,6 @@ from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.target import ClipPart, Target, has_skeleton
 from faceloom.exports.timeline import UnfitError
-from faceloom.landmarks.body.skeleton import draw_skeleton
 from faceloom.landmarks.lips import get_lip_tags
 from faceloom.storage.whole_files import replacement, write_atomic
 from faceloom.video.config import SampleVideoConfig

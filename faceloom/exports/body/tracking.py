@@ -19,8 +19,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.landmarks.body.networks import BodyLandmarks, BodyModels, HandLandmarks, ImagePyramid, RotatedSquare
-from faceloom.landmarks.body.skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
+from faceloom.exports.body.networks import BodyLandmarks, BodyModels, HandLandmarks, ImagePyramid, RotatedSquare
+from faceloom.exports.body.skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
 from faceloom.landmarks.landmarker import Box, Landmarker
 from faceloom.landmarks.runs import find_runs
 from faceloom.landmarks.topology import (

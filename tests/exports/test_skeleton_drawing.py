@@ -5,7 +5,7 @@ import hashlib
 import numpy as np
 import pytest
 
-from faceloom.landmarks.body.skeleton import draw_skeleton
+from faceloom.exports.body.skeleton import draw_skeleton
 
 # The first digits of the sha256 of what `draw_aapose_by_meta_new` drew on black for `seeded(size)`, as float64 px. It is in
 # wan/modules/animate/preprocess/human_visualization.py of Wan-Video/Wan2.2, commit 42bf4cf, and ran with OpenCV 4.11 and 5.0.

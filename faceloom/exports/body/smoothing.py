@@ -10,7 +10,7 @@ skeleton detected in one frame; detection may skip frames.
 import numpy as np
 import scipy
 
-from faceloom.landmarks.body.skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
+from faceloom.exports.body.skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
 from faceloom.landmarks.runs import find_runs
 
 _SURE_CONFIDENCE = 0.7

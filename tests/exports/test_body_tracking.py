@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from faceloom.landmarks.body.networks import HandLandmarks, RotatedSquare
-from faceloom.landmarks.body.skeleton import HANDS, WRISTS
-from faceloom.landmarks.body.tracking import SkeletonObservation, assemble_skeletons
+from faceloom.exports.body.networks import HandLandmarks, RotatedSquare
+from faceloom.exports.body.skeleton import HANDS, WRISTS
+from faceloom.exports.body.tracking import SkeletonObservation, assemble_skeletons
 
 
 def sides(rights, wrist):

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.landmarks.body.skeleton import NOSE
-from faceloom.landmarks.body.smoothing import smooth_skeleton
+from faceloom.exports.body.skeleton import NOSE
+from faceloom.exports.body.smoothing import smooth_skeleton
 
 ELBOW = 6
 
