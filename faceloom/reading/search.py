@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom import add_ons
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.packages import explain_missing_package
@@ -41,9 +42,7 @@ def get_query_vector(root: Path, phrase: str | None, like: str | None) -> np.nda
     record = _load_record(root)
     if phrase is not None:
         with explain_missing_package("searching by text", "faceloom"):
-            from faceloom.features.search.embedding import embed_phrase
-
-            return embed_phrase(record, phrase)
+            return add_ons.embed_phrase(record, phrase)
     for rows in _iter_vector_tables(root, record):
         if (row := pc.index(rows["clip_id"], like).as_py()) >= 0:
             if (packed := rows[VECTOR_FIELD.name][row].as_py()) is None:

@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from faceloom import add_ons
 from faceloom.curation.planning.blocks import count_block_segments
 from faceloom.curation.planning.lengths import NUM_READERS, uses_cluster
 from faceloom.runtime.engine import WRITERS_PER_NODE
@@ -120,9 +121,7 @@ class RunSize:
         """
         if not stills_per_person:
             return self
-        from faceloom.stills.forecast import count_max_people
-
-        num_people = min(chosen or self.files, self.samples, count_max_people(stills_per_person))
+        num_people = min(chosen or self.files, self.samples, add_ons.count_max_people(stills_per_person))
         return replace(self, stills=num_people * stills_per_person, people=num_people)
 
 
@@ -215,11 +214,9 @@ def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
     """Estimate the wall-clock seconds for finding the stills, if there are any."""
     if not run_size.stills:
         return 0.0
-    from faceloom.stills.forecast import estimate_s_per_still
-
     mean_fetch_s = run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
     request_s = run_size.remote_out * REQUEST_LATENCY_S
-    return run_size.stills * estimate_s_per_still(run_size.people, num_tasks, request_s, mean_fetch_s)
+    return run_size.stills * add_ons.estimate_s_per_still(run_size.people, num_tasks, request_s, mean_fetch_s)
 
 
 def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> float:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Protocol
 import numpy as np
 from rich.console import Console
 
+from faceloom import add_ons
 from faceloom.builder.display import format_summary_line
 from faceloom.builder.request import BuildRequest
 from faceloom.captions.prompts.fallback import find_outdated_blocks, make_fallback_captions
@@ -272,10 +273,8 @@ def _make_captioner(record: PromptsRecord, *, is_passed: bool) -> Captioner | No
     """
     if record.captioner is None:
         return None
-    from faceloom.captioning.captioner import BuildCaptioner, normalise_captioner
-
-    name = normalise_captioner(record.captioner) if is_passed else record.captioner
-    return BuildCaptioner(name, trigger=record.trigger is not None)
+    name = add_ons.normalise_captioner(record.captioner) if is_passed else record.captioner
+    return add_ons.BuildCaptioner(name, trigger=record.trigger is not None)
 
 
 def _fingerprint_view(view: ClipFormat) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom import add_ons
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
@@ -46,9 +47,7 @@ def embed_new_samples(
         # ``base`` is the checksum that the dataset had when the vectors were made. The checksum changes when videos are
         # added or removed, so a difference means that the vectors may be outdated.
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
-            from faceloom.features.search.command import embed_missing
-
-            embed_missing(dataset, config, console, address)
+            add_ons.embed_missing(dataset, config, console, address)
     except UserError as error:
         return [f"note: the embeddings for search are out of date: {error}"]
     return []

@@ -7,6 +7,7 @@ Videos that are added or processed again later go into new blocks, which the tab
 from collections.abc import Sequence
 from pathlib import Path
 
+from faceloom import add_ons
 from faceloom.captions.migrations import infer_caption_tables
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import read_measures
@@ -29,9 +30,7 @@ def check_tables(dataset: Path, reused: Sequence[Path]) -> list[str]:
     uses = _inherit_caption_tables(dataset, reused) or infer_caption_tables(dataset, record, is_reusing=bool(reused))
     num_blocks = record.manifest.blocks
     if outdated_uses := [use for use in uses if use.blocks < num_blocks]:
-        from faceloom.captioning.waiting_tables import check_caption_tables
-
-        reasons += check_caption_tables(dataset, outdated_uses, num_blocks)
+        reasons += add_ons.check_caption_tables(dataset, outdated_uses, num_blocks)
     return [f"note: {reason}" for reason in reasons]
 
 

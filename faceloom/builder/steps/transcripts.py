@@ -11,6 +11,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom import add_ons
 from faceloom.builder.request import BuildRequest
 from faceloom.config import load
 from faceloom.curation.audio.transcript import TRANSCRIPT_MEASURE, WORDS_COLUMN
@@ -49,11 +50,7 @@ class LateTranscripts:
         # A new build, or one that was begun with transcripts, makes them during curation.
         if stored_settings is None or TRANSCRIPT_MEASURE in stored_settings.get("measures", {}):
             return request, None
-        target = None
-        if request.target is not None:
-            from faceloom.exports.registry import target_of
-
-            target = target_of(request.target, None)
+        target = trainer.target if (trainer := request.recipe.trainer) else None
         is_off = any(
             override.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false"
             for override in request.overrides
@@ -90,10 +87,10 @@ class LateTranscripts:
         is_up_to_date = record is not None and not record.explain_unusable(DatasetRecord.load(self.dataset))
         if is_up_to_date and not self.overrides:
             return
-        from faceloom.features.columns.transcripts import update_transcripts
-
         try:
-            update_transcripts(self.dataset, self._make_config(config), console, address, is_up_to_date=is_up_to_date)
+            add_ons.update_transcripts(
+                self.dataset, self._make_config(config), console, address, is_up_to_date=is_up_to_date
+            )
         except UserError as error:  # `build` has no option --replace, so name the command that has.
             remedy = f"run: faceloom measure {quote_path(self.dataset)} --measure {TRANSCRIPT_MEASURE} --replace"
             message = str(error).replace("add --replace", remedy)
