@@ -48,7 +48,7 @@ from typing import Any
 
 from bench.training.gpu_paths.finding import Finding
 from bench.training.gpu_paths.packages import missing_packages
-from faceloom.runtime.subprocesses import Child
+from faceloom.runtime.child import Child
 
 LEAST_S = 10.0
 """With less time left, an attempt is not made."""
@@ -213,4 +213,5 @@ def table(findings: Sequence[Finding]) -> str:
 
 
 if __name__ == "__main__":
-    main()
+    # A child process can unpickle this module's functions and classes only under the module's real name.
+    importlib.import_module("bench.training.gpu").main()

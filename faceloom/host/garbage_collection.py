@@ -6,10 +6,7 @@ through their objects many times while they are created, and several more times 
 
 import atexit
 import gc
-import os
 import sys
-
-from faceloom.host.system import WINDOWS
 
 _PACKAGES_THAT_REPORT_LEAKS = {"duckdb", "triton"}
 """These print a warning for each of their objects that is not freed at exit."""
@@ -37,8 +34,6 @@ def skip_futile_collections() -> None:
     """Skip the collections during imports and at exit. This is for a command's own process, not for a user's program."""
     gc.callbacks.append(_FREEZER)
     atexit.register(_prepare_exit)
-    if not WINDOWS:  # A forked worker's garbage holds video frames, so none of it may be exempt.
-        os.register_at_fork(after_in_child=_remove_freezer)
 
 
 def restore_collections() -> None:
@@ -47,15 +42,9 @@ def restore_collections() -> None:
     Call this before running a user's code, which may leave a file open that only a collection would flush.
     """
     if _FREEZER in gc.callbacks:
-        _remove_freezer()
-        gc.unfreeze()
-
-
-def _remove_freezer() -> None:
-    """Stop exempting objects from collections. Those that are exempt already stay so."""
-    atexit.unregister(_prepare_exit)
-    if _FREEZER in gc.callbacks:
+        atexit.unregister(_prepare_exit)
         gc.callbacks.remove(_FREEZER)
+        gc.unfreeze()
 
 
 def _prepare_exit() -> None:

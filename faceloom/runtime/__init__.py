@@ -2,7 +2,8 @@
 
 Start with ``engine.py``. ``nodes/`` starts and checks a cluster's nodes, ``pools/`` manages workers, ``jobs/`` holds a
 command's lock and state, and ``scheduler/`` spreads a run over the nodes. ``workload.py`` decides whether a command
-needs Ray, and ``executor.py`` starts its workers either way.
+needs Ray, and ``executor.py`` starts its workers either way. Without Ray, each worker is a ``Child`` of ``child.py``,
+as are the processes with which ``subprocesses.py`` shields a command from a crashing decoder.
 
 - The *driver* is the process that runs a command. Its *lease* is a lock file that keeps other drivers away from the output.
 - The *engine* gives work to *pools* of workers and retries it. A command's *procedure* interprets and writes the results.

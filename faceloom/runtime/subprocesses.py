@@ -1,27 +1,17 @@
 """Run work in separate processes, so that an item that crashes or hangs takes down only its own process."""
 
-import multiprocessing
 import signal
-import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, nullcontext, suppress
-from functools import partial
+from contextlib import closing, suppress
 from multiprocessing.connection import Connection, wait
-from threading import Lock
-from types import ModuleType
-from typing import Any
 
+from faceloom.runtime.child import Child
 from faceloom.runtime.suspension import PauseTracker
-from faceloom.storage.download_progress import redirect_reports
 
 _POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
-_DOWNLOAD_REPORT: Any = ...
-"""What a process sends before its result to say that it is still downloading."""
-_DAEMON_LOCK = Lock()
-"""Guards the daemon flag of this process while a child is started."""
 
 
 def map_in_subprocesses[ItemT, ResultT](
@@ -36,7 +26,7 @@ def map_in_subprocesses[ItemT, ResultT](
     None is yielded for an item whose process died or exceeded the deadline.
 
     Args:
-        work: The function to apply. It must be picklable, and must not raise.
+        work: The function to apply. It must be picklable, must not be defined in the main script, and must not raise.
         workers: The maximum number of processes that run at a time.
         deadline_s: How long one item may take.
         start: A picklable function that each process calls before its first item.
@@ -82,16 +72,15 @@ class SubprocessPool[ItemT, ResultT]:
             for next_index in range(len(items)):
                 while next_index not in results:
                     while pending_items and len(busy_workers) < workers:
-                        worker = idle_workers.pop() if idle_workers else self._start_worker()
+                        worker = idle_workers.pop() if idle_workers else SubprocessWorker(self._work, self._start)
                         worker.send_item(*pending_items.popleft())
                         busy_workers.append(worker)
                     ready_connections = wait([worker.connection for worker in busy_workers], _POLL_INTERVAL_S)
                     for worker in list(busy_workers):
+                        if self._waits_for_downloads:
+                            worker.restart_time_if_downloading()
                         if worker.connection in ready_connections:
                             result, is_alive = worker.receive_result()
-                            if result is _DOWNLOAD_REPORT:
-                                worker.since = time.monotonic()
-                                continue
                             results[worker.number] = result
 
                             # A worker that has died is dropped, and a new one starts when it is needed.
@@ -113,46 +102,6 @@ class SubprocessPool[ItemT, ResultT]:
         while self._idle:
             self._idle.pop().kill()
 
-    def _start_worker(self) -> "SubprocessWorker[ItemT, ResultT]":
-        """Start another process."""
-        return SubprocessWorker(self._work, self._start, reports_downloads=self._waits_for_downloads)
-
-
-class Child:
-    """A new process that runs ``serve(connection, *arguments)``, together with the parent's end of that connection.
-
-    ``serve`` and ``arguments`` must be picklable. When the process dies, for whatever reason, using ``connection``
-    raises :class:`EOFError` or :class:`OSError`.
-    """
-
-    def __init__(self, serve: Callable[..., None], *arguments: Any) -> None:
-        spawn_context = multiprocessing.get_context("spawn")
-        self.connection, child_end = spawn_context.Pipe()
-        self._process = spawn_context.Process(target=serve, args=(child_end, *arguments), daemon=True)
-        with _allow_children():
-            self._process.start()
-        # If this copy stayed open, we would not notice the death of the process.
-        child_end.close()
-
-    @property
-    def is_alive(self) -> bool:
-        """Whether the process is still running."""
-        return self._process.is_alive()
-
-    @property
-    def was_killed(self) -> bool:
-        """Whether the process was ended by SIGKILL, which Linux sends if memory runs out. This waits up to a second for
-        its end.
-        """
-        self._process.join(1)
-        return self._process.exitcode == -signal.SIGKILL
-
-    def kill(self) -> None:
-        """Kill the process, whatever it is doing."""
-        self._process.kill()
-        self._process.join()
-        self.connection.close()
-
 
 class SubprocessWorker[ItemT, ResultT](Child):
     """A process that applies a function to one item at a time.
@@ -162,14 +111,9 @@ class SubprocessWorker[ItemT, ResultT](Child):
         since: When it was given that item or last reported a download, on the monotonic clock.
     """
 
-    def __init__(
-        self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None, *, reports_downloads: bool = False
-    ) -> None:
-        # A function from elsewhere may be defined in the user's script, which the process must then import. `func`
-        # unwraps a `functools.partial`.
-        is_faceloom_function = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
-        with _hide_main_script() if is_faceloom_function else nullcontext():
-            super().__init__(_serve, work, start, reports_downloads)
+    def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
+        super().__init__(_serve, work, start)
+        self._num_seen_reports = 0
 
     def send_item(self, number: int, item: ItemT) -> None:
         """Send an item to the process, and record its index and the time."""
@@ -177,6 +121,12 @@ class SubprocessWorker[ItemT, ResultT](Child):
         self.since = time.monotonic()
         with suppress(OSError):  # The process is already dead, which `receive_result` reports.
             self.connection.send(item)
+
+    def restart_time_if_downloading(self) -> None:
+        """Set ``since`` to now if the process has reported a download since the last call."""
+        if (num_reports := self.count_download_reports()) > self._num_seen_reports:
+            self._num_seen_reports = num_reports
+            self.since = time.monotonic()
 
     def receive_result(self) -> tuple[ResultT | None, bool]:
         """Return the result and True, or None and False if the process has died."""
@@ -187,44 +137,12 @@ class SubprocessWorker[ItemT, ResultT](Child):
             return None, False
 
 
-@contextmanager
-def _allow_children() -> Iterator[None]:
-    """Let this process start others in the ``with`` block, even if it is a worker of a ``Pool`` or a ``DataLoader``.
-
-    Such workers are daemons, which ``multiprocessing`` forbids to have children, because these would be left behind
-    when the daemon is terminated. A :class:`Child` instead sees its connection close, and ends.
-    """
-    process = multiprocessing.current_process()
-    with _DAEMON_LOCK:
-        was_daemon = process.daemon
-        process.daemon = False
-        try:
-            yield
-        finally:
-            process.daemon = was_daemon
-
-
-@contextmanager
-def _hide_main_script() -> Iterator[None]:
-    """Keep processes that start in this block from importing the user's script.
-
-    If the script has no ``__main__`` guard, all of it would otherwise run again.
-    """
-    script = sys.modules["__main__"]
-    sys.modules["__main__"] = ModuleType("__main__")
-    try:
-        yield
-    finally:
-        sys.modules["__main__"] = script
-
-
 def _serve[ItemT, ResultT](
-    connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None, reports_downloads: bool
+    connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None
 ) -> None:
     """Run the loop of a subprocess: receive an item and send back its result, until the connection is closed."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole process group, and the parent handles it.
-    if reports_downloads:
-        redirect_reports(partial(connection.send, _DOWNLOAD_REPORT))
+    # A scheduler may send SIGINT to all processes of a job. The parent handles it, and must not take it for a crash.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     if start is not None:
         start()
     while True:

@@ -7,7 +7,6 @@ import ast
 import json
 import marshal
 import os
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,7 +15,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests import STARTUP
 from tests.startup import probes
 
 
@@ -35,8 +33,6 @@ def pytest_configure(config):
     hits = folder / f"{os.getpid()}.hits"
     hits.write_bytes(bytes(len((folder / "statements.txt").read_text().splitlines())))
     os.environ[probes.HITS] = str(hits)
-    # The workers of a small job get sys.path instead of PYTHONPATH, and need sitecustomize.py to attach the probes.
-    sys.path.append(str(STARTUP))
     config.pluginmanager.register(_Recorder(np.frombuffer(probes.attach(), np.uint8), hits.with_suffix(".jsonl")))
 
 

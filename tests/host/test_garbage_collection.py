@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 PROLOGUE = """
-import gc, os, weakref
+import gc, weakref
 from faceloom.host.garbage_collection import skip_futile_collections
 skip_futile_collections()
 import pydantic.main
@@ -40,18 +40,6 @@ assert not any(each is vars(pydantic.main) for each in gc.get_objects())
 garbage = weakref.ref(Cycle())
 gc.collect()
 assert garbage() is None
-"""
-    run(code, tmp_path)
-
-
-def test_a_forked_worker_frees_the_garbage_of_its_imports(tmp_path):
-    code = """
-if not os.fork():
-    garbage = weakref.ref(Cycle())
-    import wave
-    gc.collect()
-    os._exit(garbage() is not None)
-assert os.wait()[1] == 0
 """
     run(code, tmp_path)
 

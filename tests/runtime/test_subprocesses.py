@@ -1,17 +1,21 @@
 import multiprocessing.connection
 import os
 import signal
+import subprocess
+import sys
 import time
 from contextlib import closing
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from faceloom.runtime.subprocesses import SubprocessPool, map_in_subprocesses
 from faceloom.runtime.suspension import PauseTracker
 from faceloom.storage import download_progress
+from tests.e2e.command import lives
 from tests.waiting import wait_for
 
 
@@ -53,26 +57,33 @@ def test_what_hangs_is_given_up(tmp_path, monkeypatch):
     assert list(map_in_subprocesses(_work, [str(hangs), "a"], workers=1, deadline_s=5)) == [None, "A"]
 
 
-def _download(_item: None) -> str:
+def _download(folder: Path) -> str:
     download_progress._MIN_INTERVAL_S = 0
-    for _ in range(3):
+    for step in range(3):
+        wait_for((folder / f"send {step}").exists)
         download_progress.record_received(download_progress.REPORT_BYTES)
+        (folder / f"received {step}").touch()
     return "arrived"
 
 
 @pytest.mark.parametrize(("waits", "result"), [(True, "arrived"), (False, None)])
-def test_the_time_starts_again_while_a_download_makes_progress(waits, result, monkeypatch):
+def test_the_time_starts_again_while_a_download_makes_progress(waits, result, tmp_path, monkeypatch):
     now = [0]
 
     def wait(connections, _timeout):
-        """Let 2 s pass, and deliver a message every other time."""
-        now[0] += 2
-        return multiprocessing.connection.wait(connections) if waits and now[0] % 4 == 0 else []
+        """Let one part of the download arrive in 4 s, three times."""
+        step = now[0] // 4
+        if step == 3:
+            return multiprocessing.connection.wait(connections)
+        (tmp_path / f"send {step}").touch()
+        wait_for((tmp_path / f"received {step}").exists)
+        now[0] += 4
+        return []
 
     monkeypatch.setattr("faceloom.runtime.subprocesses.time", SimpleNamespace(monotonic=lambda: now[0]))
     monkeypatch.setattr("faceloom.runtime.subprocesses.wait", wait)
     with closing(SubprocessPool(_download, waits_for_downloads=waits)) as pool:
-        assert list(pool.map([None], 1, deadline_s=5)) == [result]
+        assert list(pool.map([tmp_path], 1, deadline_s=5)) == [result]
 
 
 def test_a_suspension_does_not_count_against_an_item(monkeypatch):
@@ -105,6 +116,31 @@ def test_a_process_that_dies_between_items_costs_no_item():
         os.kill(first, signal.SIGKILL)
         wait_for(lambda: not pool._idle[0].is_alive)
         assert next(pool.map([None], 1, 60)) not in (None, first)
+
+
+def _start_sleeper(_item: None) -> int:
+    return subprocess.Popen(["sleep", "600"]).pid
+
+
+@pytest.mark.usefixtures("_fresh_interpreters")
+def test_a_forgotten_pool_leaves_no_process_behind():
+    pool = SubprocessPool(_start_sleeper)
+    (pid,) = pool.map([None], 1, 60)
+    sleeper = psutil.Process(pid)
+    del pool
+    wait_for(lambda: not lives(sleeper))
+
+
+def test_a_script_without_a_guard_and_without_standard_streams_runs_once(tmp_path):
+    (tmp_path / "script.py").write_text("""
+from faceloom.runtime.subprocesses import map_in_subprocesses
+
+results = list(map_in_subprocesses(abs, [-1], 1, 60))
+with open("results", "a") as file:
+    file.write(str(results))
+""")
+    subprocess.run(["sh", "-c", '"$0" script.py <&- >&- 2>&-', sys.executable], cwd=tmp_path, check=True)
+    assert (tmp_path / "results").read_text() == "[1]"
 
 
 def test_nothing_to_do_starts_nothing():

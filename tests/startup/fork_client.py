@@ -13,7 +13,7 @@ from contextlib import suppress
 ADDRESS = "TESTS_FORK_SERVER"
 """The variable with the server's socket. Without it, a process and all its children are fresh interpreters."""
 _KNOWN_PROGRAMS = (
-    *("-m faceloom ", "-m faceloom.runtime.local_worker "),
+    *("-m faceloom ", "-m faceloom.runtime.child_main "),
     *("-c from multiprocessing.spawn ", "-c from multiprocessing.forkserver "),
 )
 _RAYS_PROGRAMS = ("ray/_private/workers/default_worker.py", "ray/_private/runtime_env/agent/main.py")
