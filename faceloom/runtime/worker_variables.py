@@ -1,4 +1,4 @@
-"""Tune the memory allocator of worker processes, through their environment variables."""
+"""Tune the memory allocator of worker processes and limit their logs, through their environment variables."""
 
 import os
 
@@ -13,6 +13,13 @@ _GLIBC_TUNABLES = (
     # so it would not fit into the hole, and the heap would grow frame by frame (glibc bug 14581).
     "glibc.malloc.tcache_count=0",
 )
+_RAY_LOG_VARIABLES = {"RAY_ROTATION_MAX_BYTES": str(16 << 20), "RAY_ROTATION_BACKUP_COUNT": "1"}
+"""Without these, Ray keeps all that a worker prints."""
+
+
+def make_ray_log_variables() -> dict[str, str]:
+    """Return the variables that limit the files with a Ray worker's output. The user's own values take precedence."""
+    return {name: os.environ.get(name, value) for name, value in _RAY_LOG_VARIABLES.items()}
 
 
 def make_allocator_variables() -> dict[str, str]:
