@@ -113,6 +113,7 @@ def _import_all() -> None:
         with suppress(ModuleNotFoundError):
             import_module(name)
     del sys.modules["ray"]
+    del sys.modules["faceloom.runtime.child_main"]  # runpy warns about a program that has been imported
     import_module("tests.remembering").install()
 
 

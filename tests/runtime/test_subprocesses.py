@@ -131,6 +131,7 @@ def test_a_forgotten_pool_leaves_no_process_behind():
     wait_for(lambda: not lives(sleeper))
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
 def test_a_script_without_a_guard_and_without_standard_streams_runs_once(tmp_path):
     (tmp_path / "script.py").write_text("""
 from faceloom.runtime.subprocesses import map_in_subprocesses
