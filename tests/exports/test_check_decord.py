@@ -1,7 +1,6 @@
 """Videos whose headers are in order, but which decord misreads."""
 
 import json
-import multiprocessing
 import os
 import signal
 import sys
@@ -9,6 +8,7 @@ from contextlib import closing
 from fractions import Fraction
 
 import av
+import psutil
 import pytest
 
 from faceloom.exports.checks import decord_trial
@@ -43,7 +43,7 @@ def folder(tmp_path_factory):
 
 def test_decord_finds_what_headers_do_not_show(folder, capfd):
     assert not any(row.faults for row in check(folder, TARGETS["videox-fun"], 9))
-    before = set(multiprocessing.active_children())
+    before = set(psutil.Process().children())
     rows = check(folder, TARGETS["videox-fun"], 9, decord=True)
     told = {row.name.partition(", ")[2]: str(*row.faults) for row in rows if row.faults}
     assert set(told) == BAD
@@ -52,7 +52,7 @@ def test_decord_finds_what_headers_do_not_show(folder, capfd):
     verdicts = "cannot decode it: the trainer substitutes another row", "decord crashes: the trainer may crash"
     assert any(each in told["damaged.mp4"] for each in verdicts)
     assert all("learns from the wrong frames" in told[name] for name in ("a.avi", "a.ts"))
-    assert set(multiprocessing.active_children()) <= before
+    assert set(psutil.Process().children()) <= before
     assert capfd.readouterr().err == ""
 
 

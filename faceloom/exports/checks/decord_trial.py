@@ -11,7 +11,7 @@ from multiprocessing.connection import Connection
 
 from faceloom.exports.targets.rows import Fault
 from faceloom.host.stderr import silence_stderr
-from faceloom.runtime.subprocesses import Child
+from faceloom.runtime.child import Child
 from faceloom.shards.reading.decord_reader import decord_errors, import_decord, open_reader
 
 _SILENCE_S = 60.0
