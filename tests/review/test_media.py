@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import multiprocessing
 import os
 import shutil
 import signal
@@ -16,6 +15,7 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
+import psutil
 import pyarrow as pa
 import pytest
 
@@ -447,10 +447,10 @@ def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source
 def test_a_process_that_hangs_or_dies_costs_one_item_and_none_is_left(tmp_path, source, temporary, monkeypatch):
     clip_id = write_rejected(tmp_path / "dataset", source)
     first, second, third = (MediaItem(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0))
-    others = set(multiprocessing.active_children())
+    others = set(psutil.Process().children())
 
     def processes():
-        return set(multiprocessing.active_children()) - others
+        return set(psutil.Process().children()) - others
 
     async def started(request):
         task = asyncio.create_task(request)

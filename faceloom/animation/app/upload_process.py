@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from faceloom.animation.progress import ProgressCallback
 from faceloom.errors import UserError
-from faceloom.runtime.subprocesses import Child
+from faceloom.runtime.child import Child
 
 logger = getLogger(__name__)
 
