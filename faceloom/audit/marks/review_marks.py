@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.explain import source_text
+from faceloom.audit.marks.migrations import find_shown_stretch
 from faceloom.audit.thresholds.reviews import Review, match_stretch_reviews, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import list_rules
@@ -54,7 +55,7 @@ class ReviewMark:
         rule: The rule that rejected the footage according to the ledger, if any.
         row: The ledger row, or None for a rejected stretch, which has no row of its own.
         value: For a rejected stretch, the value that its rule measured. No other statistic is stored for it.
-        made_by: The version that added the footage to an older dataset, or None if it is from the dataset's first one.
+        made_by: The version that processed the footage, or None if it is the one that began the dataset.
     """
 
     review: Review
@@ -272,24 +273,14 @@ class _MarkSubjects:
         return None
 
     def get_shown_subject(self, subject: int) -> int:
-        """Return the subject that a reviewer saw when judging ``subject``.
-
-        For a row without a sample, the audit pages of earlier versions showed its longest stretch that the row's own
-        rule rejected, if there is one. Any other subject stands for itself.
-        """
+        """Return the subject that a reviewer saw when judging ``subject``. It differs only for a row without a sample."""
         if subject >= len(self.rows) or self._stretches[subject].is_valid:
             return subject
 
         # The rejected stretches are ordered by their row, so those of this row are one range of subjects.
         start, stop = len(self.rows) + np.searchsorted(self._row_indices[len(self.rows) :], [subject, subject + 1])
-        rule = self.rows["rule"][subject].as_py()
-        row_stretches = self._stretches[start:stop].to_pylist()
-        lengths_s = {
-            index: stretch["t1_s"] - stretch["t0_s"]
-            for index, stretch in enumerate(row_stretches, start)
-            if stretch["rule"] == rule
-        }
-        return max(lengths_s, key=lengths_s.__getitem__, default=subject)
+        index = find_shown_stretch(self.rows["rule"][subject].as_py(), self._stretches[start:stop].to_pylist())
+        return subject if index is None else int(start + index)
 
     def make_mark(self, subject: int, review: Review, table: Path | None) -> ReviewMark:
         """Create the mark that a review puts on a subject. ``table`` is the review's file, or None for a decision."""

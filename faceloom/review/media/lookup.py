@@ -37,6 +37,7 @@ from faceloom.exports.tars.tars import read_packed_file
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.host.messages.commands import quote_path
 from faceloom.review.media.jobs import FileVersion, MediaRequest, read_file_version
+from faceloom.review.media.migrations import iter_unreceipted_removals
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import (
@@ -255,12 +256,11 @@ class MediaLookup:
         root = self.job.dataset
         source_name = (self.row["dataset"], self.row["source_key"])
 
-        # Check the receipts, then the item's block of the ledger, and then, for old receipts that name no files, all
-        # blocks.
+        # Check the receipts first, because the other two checks read the ledger.
         if (
             self._kept_out.may_show(self.row)
             or source_name in _find_sources_with_removals(root, self.job.item.block, self._ledger_version)
-            or source_name in _find_sources_with_legacy_removals(root, self._receipts_version)
+            or source_name in _find_sources_with_unreceipted_removals(root, self._receipts_version)
         ):
             raise UserError(WITHHELD_NOTE)
         return self.open_source(fetch=True)
@@ -478,19 +478,9 @@ def _find_sources_with_removals(root: Path, block: int, version: FileVersion) ->
 
 
 @lru_cache(maxsize=1)
-def _find_sources_with_legacy_removals(root: Path, _: FileVersion) -> set[tuple[str, str]]:
-    """Return the ``(dataset, source_key)`` of each source that has lost samples in any block, if some receipt names no file.
-
-    Receipts of earlier releases name no files, so any block may be the one that shows what a source has lost. If all
-    receipts name files, the result is empty and the ledger is not read.
-    """
-    if all(receipts.TakedownKeys(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):
-        return set()
-    return {
-        source_name
-        for _block, rows in iter_ledger_fragments(root, _LEDGER_COLUMNS)
-        for source_name in _list_sources_with_removals(rows)
-    }
+def _find_sources_with_unreceipted_removals(root: Path, _: FileVersion) -> set[tuple[str, str]]:
+    """Return the ``(dataset, source_key)`` of each source that has lost samples, although no receipt may name its file."""
+    return set().union(*map(_list_sources_with_removals, iter_unreceipted_removals(root, _LEDGER_COLUMNS)))
 
 
 def _list_sources_with_removals(rows: pa.Table) -> set[tuple[str, str]]:

@@ -49,7 +49,7 @@ def read_tried_changes(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
         ledger=record.ledger, settings=record.config_fingerprint, revisions=len(record.revisions)
     )
     if dataset.name == DATASET_FOLDER:
-        with suppress(OSError, ValueError, KeyError, TypeError):  # The page may be missing, or from another release.
+        with suppress(OSError, ValueError, KeyError, TypeError):  # The page may be missing or damaged.
             _, tried, _ = _split_page(read_bytes(dataset.parent / AUDIT_NAME))
             if tried["ledger"] == ledger_fingerprint:
                 return tried
