@@ -17,7 +17,7 @@ from faceloom.errors import UserError
 from faceloom.people.names import normalise_person_name, validate_person_name
 from faceloom.review.conflict import Conflict
 from faceloom.review.cut_editor import CutRequest, CutTarget, mark_stretch
-from faceloom.review.messages import describe_batch, describe_still_excluded
+from faceloom.review.messages import describe_batch, describe_remaining_decision, describe_still_excluded
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import (
     MAX_TEXT_CHARACTERS,
@@ -57,6 +57,8 @@ class DecisionRequest(BaseModel):
         other: The id of the person to merge with.
         lanes: The ids of the face tracks to split off from the person.
         cut: The time span and crop that the reviewer chose for a new sample.
+        own: For an undo, the ids of the requests that this tab has sent, so that the answer can say whose decision
+            still applies.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -74,6 +76,7 @@ class DecisionRequest(BaseModel):
     other: str = ""
     lanes: tuple[str, ...] = ()
     cut: CutRequest | None = None
+    own: frozenset[str] = frozenset()
 
 
 def apply_decision_request(state: ReviewState, request: DecisionRequest) -> str:
@@ -83,7 +86,10 @@ def apply_decision_request(state: ReviewState, request: DecisionRequest) -> str:
         UserError: If the request cannot be carried out.
         OSError: If saving fails.
     """
-    return save_decisions(state, request.id, lambda: _make_decisions(state, request))
+    message = save_decisions(state, request.id, lambda: _make_decisions(state, request))
+    if request.action == "undo":
+        message += describe_remaining_decision(state, request.id, request.own)
+    return message
 
 
 def save_decisions(state: ReviewState, request_id: str, make_decisions: Callable[[], Iterable[ReviewDecision]]) -> str:
@@ -121,6 +127,9 @@ def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[Re
     if len(request.text) > MAX_TEXT_CHARACTERS:
         raise UserError(f"the text has {len(request.text):,} characters; shorten it to {MAX_TEXT_CHARACTERS:,}")
 
+    if request.of == "stretch" and request.action in ("keep", "cut") and not request.confirmed:
+        _check_stretch_person(state, request.target)
+
     try:
         if request.action == "cut" and request.of in ("clip", "stretch"):
             yield from CutTarget.find(state, str(request.of), request.target).make_decisions(request.cut)
@@ -130,6 +139,17 @@ def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[Re
             yield ReviewDecision(action=request.action, of=request.of, **_make_decision_fields(state, request))
     except ValidationError as error:
         raise UserError(error.errors()[0]["msg"]) from None
+
+
+def _check_stretch_person(state: ReviewState, card_id: str) -> None:
+    """Raise :class:`Conflict` to ask before a sample is made of a dropped person, since a cut overrules that drop."""
+    row = state.people.find_stretch_person(state.rejected.find(card_id))
+    if row is not None and (person_id := state.people.ids[row].as_py()) in state.dropped_people:
+        raise Conflict(
+            f"this time span shows {state.people.describe(person_id)}, who is dropped. A sample that you make from it "
+            "will be used for training all the same",
+            confirm="Make the sample",
+        )
 
 
 def _make_decision_fields(state: ReviewState, request: DecisionRequest) -> dict[str, Any]:

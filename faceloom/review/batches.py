@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, NonNegativeInt
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.review.actions import MAX_BATCH_DECISIONS, save_decisions
-from faceloom.review.listing import ListingQuery, find_matching_rows
+from faceloom.review.listing import ListingQuery, find_card_rows, find_matching_rows, get_card_ids
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import MAX_TEXT_CHARACTERS, FaceSpan, ReviewDecision, Scope
 from faceloom.shards.decisions.places import RowIndices
@@ -28,11 +28,13 @@ class BatchDecisionRequest(BaseModel):
 
     Attributes:
         id: The id of the request. The page chooses it, so a request that is sent twice counts once.
-        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed, because
-            the rows may then have other numbers.
+        edition: The ``ReviewState.edition`` that the page showed. A request without ``targets`` is refused if that has
+            changed, because the rows may then have other numbers.
         listing: The name that the page gave to the listing.
         query: The query of the listing.
         positions: The positions of the selected cards in the listing, or None for all of its cards.
+        targets: The id of the card at each of these positions, if the page knows them all. They are then used instead
+            of the listing, so the request still holds after an update of the dataset or a restart of the server.
         find: For the action ``caption``, the plain text to search for.
         text: The plain text that replaces each occurrence of ``find``.
         expected: The number of captions that the preview said would change. The request is refused if it differs now.
@@ -45,6 +47,7 @@ class BatchDecisionRequest(BaseModel):
     listing: str
     query: ListingQuery
     positions: frozenset[NonNegativeInt] | None = None
+    targets: dict[NonNegativeInt, str] | None = None
     action: Literal["drop", "keep", "caption"]
     find: str = Field("", max_length=MAX_TEXT_CHARACTERS)
     text: str = Field("", max_length=MAX_TEXT_CHARACTERS)
@@ -62,18 +65,21 @@ def preview_caption_changes(
         listing_rows: The rows of the request's listing, or None if the server no longer remembers it.
 
     Returns:
-        The number of selected samples or stills (``among``), the selected positions that any request would skip
-        (``skipped``), the number of captions that would change (``captions``), and a few pairs of old and new captions
-        (``examples``).
+        The number of selected samples or stills (``among``), their ids by position (``targets``), the selected
+        positions that any request would skip (``skipped``), the number of captions that would change (``captions``),
+        and a few pairs of old and new captions (``examples``).
 
     Raises:
         UserError: If the selection is invalid or out of date, a caption would be empty or too long, or too many would
             change.
     """
-    rows, skipped_positions = _select_rows(state, batch, listing_rows)
+    row_by_position, skipped_positions = _select_rows(state, batch, listing_rows)
+    rows = list(row_by_position.values())
+    ids = get_card_ids(state, batch.query).take(np.array(rows if batch.positions else [], np.intp)).to_pylist()
     changes = list(_compute_caption_changes(state, batch, rows).values())
     return {
         "among": len(rows),
+        "targets": dict(zip(row_by_position, ids, strict=False)),
         "skipped": skipped_positions if batch.positions else [],
         "captions": len(changes),
         "examples": changes[:_MAX_PREVIEW_EXAMPLES],
@@ -93,7 +99,8 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
     skipped_positions: list[int] = []
 
     def make_decisions() -> Iterator[ReviewDecision]:
-        rows, skipped_positions[:] = _select_rows(state, batch, listing_rows)
+        row_by_position, skipped_positions[:] = _select_rows(state, batch, listing_rows)
+        rows = list(row_by_position.values())
         if skipped_positions and not rows:
             raise UserError("nothing that is selected still matches the filters")
         new_captions = dict[int, str]()
@@ -116,30 +123,36 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
 
 def _select_rows(
     state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None
-) -> tuple[list[int], list[int]]:
-    """Return the rows of the samples or stills that a request applies to, and the selected positions that it skips.
+) -> tuple[dict[int, int], list[int]]:
+    """Return the rows that a request applies to by their positions, and the selected positions that it skips.
 
-    It skips the cards that no longer match the listing's filters, and rejected photos and frames.
+    It skips the cards that are gone or no longer match the listing's filters, and rejected photos and frames.
 
     Raises:
         UserError: If the listing shows neither samples nor stills, or is unknown or out of date.
     """
     if batch.query.view not in ("clips", "stills"):
         raise UserError("only samples and stills can be changed in bulk")
-    if listing_rows is None or batch.edition != state.edition or max(batch.positions or [-1]) >= len(listing_rows):
+    if batch.targets is not None:
+        positions = np.array(list(batch.targets), np.intp)
+        rows = find_card_rows(state, batch.query, list(batch.targets.values()))
+    elif listing_rows is None or batch.edition != state.edition or max(batch.positions or [-1]) >= len(listing_rows):
         raise UserError("the dataset has changed; reload the page")
+    else:
+        positions = (
+            np.arange(len(listing_rows)) if batch.positions is None else np.array(sorted(batch.positions), np.intp)
+        )
+        rows = listing_rows[positions]
 
     # A search only sorts, so leave it out, and use the order that is already computed.
     filters = batch.query.model_copy(update={"sort": "doubt", "reverse": False, "search": "", "like": ""})
-    positions = np.arange(len(listing_rows)) if batch.positions is None else np.array(sorted(batch.positions), np.intp)
-    rows = listing_rows[positions]
     applies = np.isin(rows, find_matching_rows(state, filters))
 
     # In the view of stills, rejected photos and frames are numbered after ``stills.kept``. That lists the stills that
     # passed the filters, including those that a reviewer has dropped.
     if batch.query.view == "stills":
         applies &= rows < len(state.stills.kept)
-    return rows[applies].tolist(), positions[~applies].tolist()
+    return dict(zip(positions[applies].tolist(), rows[applies].tolist(), strict=True)), positions[~applies].tolist()
 
 
 def _find_places(state: ReviewState, scope: Scope, rows: list[int]) -> list[FaceSpan]:

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
+from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.reason_texts import describe_stored_reason
@@ -100,6 +101,7 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
     if query.view == "stills":
         return [_make_still_card(state, state.stills.get_row(row)) for row in rows.tolist()]
     if query.view == "rejected":
+        state.people.places.index_sources(get_face_span(state.rejected.get_row(row)) for row in rows.tolist())
         return [_make_stretch_card(state, row) for row in rows.tolist()]
 
     # Read the captions and the export's rows for all cards together, rather than once per card.
@@ -176,6 +178,8 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
         - ``withheld``: a reason if it was dropped because it may show somebody who was removed on request.
         - ``prompt``: the text that the export gives its trainer, if the export lists the sample.
         - ``cut``: the reviewer's cut. It ``restores`` the sample if it was made after all of its drops.
+        - ``displaced_by``: the time span of a waiting cut that will remove the sample.
+        - ``exported_as``: the id in the names of its exported files, if that is the one that it had before a cut.
         - ``words``: the transcript.
         - ``doubt``: a description of the filter whose threshold the sample comes closest to.
     """
@@ -184,7 +188,9 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
     person_row = -1 if face_track_row < 0 else int(people.of_face_track[face_track_row])
     caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
+    displacing_cut = state.cuts.find_displacing_cut(sample)
     drops = state.verdicts.drops.get(row, [])
+    export_row = exported.rows[row] if exported and exported.listed[row] else {}
     return {
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],
@@ -193,9 +199,11 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
         "left_out": state.left_out[row].as_py() if state.status[row] == LEFT_OUT else None,
         "difference": _describe_difference(state, row),
         "caption": caption,
-        "prompt": exported.rows[row].get("caption") if exported and exported.listed[row] else None,
+        "prompt": export_row.get("caption"),
+        "exported_as": None if export_row.get("clip_id") == sample["clip_id"] else export_row.get("clip_id"),
         "behind": bool(state.get_unexported_mask()[row]),
         "cut": cut and {**cut, "restores": bool(drops) and _is_made_before(state, drops[-1].id, cut["id"])},
+        "displaced_by": displacing_cut and " to ".join(map(format_video_time, displacing_cut.places[0].span_s)),
         "words": state.samples.texts.read(row)[1],
         "person": None
         if person_row < 0
@@ -273,15 +281,18 @@ def _make_stretch_card(state: ReviewState, row: int) -> Card:
     """Return the card of a rejected stretch. Its row number serves as its id.
 
     ``by_rule`` says whether a filter rejected it. ``mark`` is the reviewer's verdict, if any: ``keep`` (wrongly
-    rejected), ``drop`` (rightly rejected) or ``cut``.
+    rejected), ``drop`` (rightly rejected) or ``cut``. ``is_leftover`` says that it is too short for a sample of its own.
     """
     stretch = state.rejected.get_row(row)
     config = state.samples.config
+    person_row = state.people.find_stretch_person(stretch)
     return {
         "id": str(row),
         "label": label_outcome(stretch["outcome"], stretch["rule"], config),
         "reason": describe_stretch_outcome(stretch, config),
         "by_rule": stretch["outcome"] == "rejected",
+        "is_leftover": stretch["rule"] == LEFTOVER_REASON,
+        "person": None if person_row is None else _describe_person(state, person_row),
         "cut": state.cuts.describe("stretch", stretch),
         "mark": state.marks.get(get_face_span(stretch, stretch["clip_id"])),
         **_describe_location(stretch, state.rejected.source_names),

@@ -3,7 +3,7 @@
 By default, samples and stretches are sorted by *doubt*, which is how close they came to the threshold of a rule.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
@@ -119,6 +119,21 @@ def find_card_position(state: ReviewState, query: ListingQuery, rows: RowIndices
             row = state.find_sample_row(card_id)
     positions = np.flatnonzero(rows == row)
     return int(positions[0]) if len(positions) else None
+
+
+def get_card_ids(state: ReviewState, query: ListingQuery) -> pa.Array | pa.ChunkedArray:
+    """Return the id of each row of the stills if the query shows these, and otherwise of the samples."""
+    return state.stills.ids if query.view == "stills" else state.samples.spans["clip_id"]
+
+
+def find_card_rows(state: ReviewState, query: ListingQuery, card_ids: Sequence[str]) -> RowIndices:
+    """Return the row of each of these samples or stills, even if a cut has given it another id, or -1 if it is gone."""
+    found_rows = pc.index_in(pa.array(card_ids, pa.string()), get_card_ids(state, query))
+    rows = np.array(found_rows.fill_null(-1), np.intp)
+    for index in np.flatnonzero(rows < 0) if query.view == "clips" else ():
+        with suppress(UserError):
+            rows[index] = state.find_sample_row(card_ids[index])
+    return rows
 
 
 def read_sample_column(state: ReviewState, name: str) -> pa.Array:

@@ -3,15 +3,20 @@
 A merge has the second person's places in ``others``, and a split those of the face tracks that stay.
 """
 
+from collections.abc import Collection, Hashable
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.host.messages.plural import pluralize
 from faceloom.review.state import LEFT_OUT, STATUSES, ReviewState
-from faceloom.shards.decisions.decisions import ReviewDecision, find_batch
+from faceloom.shards.decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, find_batch
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX
 from faceloom.shards.format.source_identity import format_video_time
+
+_LAST_ONE_COUNTS = ("keep", "drop", "caption", "name")
+"""The actions of which a later one replaces an earlier one about the same subject."""
 
 
 def describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
@@ -57,6 +62,70 @@ def describe_still_excluded(state: ReviewState, batch: list[ReviewDecision]) -> 
     return f", but it stays excluded, because it {reasons[0]}{advice}"
 
 
+def describe_remaining_decision(state: ReviewState, undo_id: str, own_ids: Collection[str]) -> str:
+    """Return the end of a message that says whose decision keeps an undo or a redo from taking effect, or nothing.
+
+    Args:
+        own_ids: The ids of the requests that the reviewer's tab has sent.
+    """
+    batch = find_batch(state.decisions, undo_id)
+    while batch and batch[0].undoes:
+        batch = find_batch(state.decisions, batch[0].undoes)
+    if not (remaining := _find_remaining_decisions(state, batch)):
+        return ""
+
+    decision = remaining[0]
+    if decision.rule == TAKEDOWN_DOUBT_RULE:
+        whose = "a takedown's decision"
+    elif decision.id.partition("+")[0] in own_ids:
+        whose = "another decision of yours"
+    else:
+        whose = "the decision of another reviewer or tab"
+    extent = f" to {len(remaining):,} of them" if len(batch) > 1 and decision.of in ("clip", "still") else ""
+    caption = f" to “{decision.text}”" if decision.action == "caption" and decision.text else ""
+    return f", but {whose} still applies{extent}: {_describe_decision(state, decision)}{caption}"
+
+
+def _find_remaining_decisions(state: ReviewState, batch: list[ReviewDecision]) -> list[ReviewDecision]:
+    """Return the active decisions of other batches by which undoing or redoing this batch makes no difference."""
+    batch = [decision for decision in batch if decision.action in _LAST_ONE_COUNTS]
+    if not batch:
+        return []
+    is_redone = batch[0] in state.in_force
+    if not is_redone and (batch[0].action, batch[0].of) == ("drop", "clip"):
+        return state.find_remaining_drops(batch)  # These include the drops of the samples' shots and people.
+
+    latest_by_subject = {
+        _get_subject(state, decision): decision
+        for decision in state.in_force
+        if decision.of == batch[0].of and decision.action in _LAST_ONE_COUNTS
+    }
+    index_by_id = {decision.id: index for index, decision in enumerate(state.decisions)}
+    remaining = []
+    for decision in batch:
+        if (latest := latest_by_subject.get(_get_subject(state, decision))) is None:
+            continue
+        is_same = latest.action == decision.action and (
+            latest.action in ("keep", "drop") or latest.text == decision.text
+        )
+        is_newer = index_by_id[latest.id] > index_by_id[decision.id]
+        if not is_same if is_redone else is_same or is_newer:
+            remaining.append(latest)
+    return remaining
+
+
+def _get_subject(state: ReviewState, decision: ReviewDecision) -> Hashable:
+    """Return a key that is equal for two decisions of one scope if the later one replaces the earlier."""
+    kind = "drop" if decision.action == "keep" else decision.action
+    if decision.of == "person":
+        return kind, *state.find_people(decision)
+
+    # A cut changes the id and the times of a sample, but not its origin. A still has only an id.
+    place = decision.places[0]
+    when = place.sample if place.t0_s is None else place.origin_s or place.span_s
+    return kind, place.dataset, place.source, place.face, when
+
+
 def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
     """Return a message that says what a single decision did, and where in the footage. It must not be an undo."""
     if decision.of == "person":
@@ -85,6 +154,7 @@ def _describe_person_decision(state: ReviewState, decision: ReviewDecision) -> s
     if decision.action in ("drop", "keep"):
         return f"{'dropped' if decision.action == 'drop' else 'restored'} {person}"
     if decision.action == "name":
+        person = " and ".join(state.find_people(decision)) or "a person"  # Their name is what has just changed.
         return f"named {person} “{decision.text}”" if decision.text else f"removed the name of {person}"
     other = _name_person(state, decision.model_copy(update={"places": decision.others}))
     if decision.action == "split":

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.shards.decisions.cuts import list_cuts, read_cuts
-from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.decisions.origins import get_sample_place, is_at_origin
-from faceloom.shards.decisions.places import is_same_face
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards.format.source_identity import format_video_time
 
 
@@ -66,6 +66,18 @@ class ReviewerCuts:
                     return cut
         return None
 
+    def find_displacing_cut(self, sample: Mapping[str, Any]) -> ReviewDecision | None:
+        """Return a waiting cut of other footage that overlaps a sample, so that the next update removes it, or None."""
+        place = get_sample_place(sample, self._made_cuts)
+        cuts = self.waiting
+
+        # Cuts are applied in order. If the sample's own cut is waiting, only the later ones can remove it.
+        own_cut = self.find_pending_cut("clip", sample)
+        if own_cut and own_cut in cuts:
+            place = own_cut.places[0]
+            cuts = cuts[cuts.index(own_cut) + 1 :]
+        return next((cut for cut in cuts if any(_is_overlapping(place, other) for other in cut.places)), None)
+
     def describe(self, kind: str, row: Mapping[str, Any]) -> dict[str, str] | None:
         """Describe the pending cut of a sample or stretch, or else the cut that made the sample. Return None if there
         is neither.
@@ -93,3 +105,10 @@ class ReviewerCuts:
                 "note": " to ".join(map(format_video_time, pending_cut.places[0].span_s)),
             }
         return {"id": cut_id, "state": "undone" if cut_id in self._cut_states.undone else "made", "note": ""}
+
+
+def _is_overlapping(place: FaceSpan, other: FaceSpan) -> bool:
+    """Return whether two places show the same face at the same time, for longer than if they merely touched."""
+    overlap_s = min(place.span_s[1], other.span_s[1]) - max(place.span_s[0], other.span_s[0])
+    is_same_source = (place.dataset, place.source) == (other.dataset, other.source)
+    return is_same_source and overlap_s > OVERLAP_TOLERANCE_S and is_same_face(place.face, other.face)

@@ -20,6 +20,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
+from faceloom.record_types import Stretch
 from faceloom.review.samples import ReviewSamples
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices, get_face_span
@@ -107,6 +108,16 @@ class ReviewPeople:
         if row < 0:
             raise UserError("this face is no longer in the dataset; reload the page")
         return row
+
+    def find_stretch_person(self, stretch: Stretch) -> int | None:
+        """Return the row of the person whom a stretch shows, or None if it has no face track with a known person."""
+        if stretch["lane"] is None:
+            return None
+        rows = self.places.find_overlapping(get_face_span(stretch)).tolist()
+
+        # Faces may be close enough to match the same place, so also compare the number of the face track.
+        own_rows = (row for row in rows if self.face_tracks["lane"][row].as_py() == stretch["lane"])
+        return next((int(self.of_face_track[row]) for row in own_rows), None)
 
     def get_face_track(self, row: int) -> dict[str, Any]:
         """Return one row of :attr:`face_tracks` as a dictionary."""

@@ -5,17 +5,20 @@ the reviewer makes decisions. A new edition makes the earlier listings invalid.
 """
 
 import asyncio
+import secrets
 import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
 from typing import Any, cast, get_args
 
+import numpy as np
 from aiohttp import web
 from aiohttp.typedefs import Handler
 from pydantic import BaseModel, Field, FiniteFloat, ValidationError
 
 from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
 from faceloom.html.page import assemble
 from faceloom.reading.search import get_query_vector
 from faceloom.review import cards
@@ -23,7 +26,14 @@ from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
 from faceloom.review.conflict import Conflict
 from faceloom.review.cut_editor import CutTarget
-from faceloom.review.listing import ListingQuery, count_filter_matches, find_card_position, find_matching_rows
+from faceloom.review.listing import (
+    ListingQuery,
+    count_filter_matches,
+    find_card_position,
+    find_card_rows,
+    find_matching_rows,
+    get_card_ids,
+)
 from faceloom.review.media.jobs import MediaItem, OverlaySignal
 from faceloom.review.media.media import MediaService
 from faceloom.review.state import ReviewState
@@ -118,6 +128,14 @@ class _CardsRequest(BaseModel):
     count: int = Field(ge=0, le=_MAX_CARDS_PER_REQUEST)
 
 
+class _PositionsRequest(BaseModel):
+    """A request for the positions in a listing of the samples or stills with the ids ``targets``."""
+
+    listing: str
+    query: ListingQuery
+    targets: list[str]
+
+
 class ReviewRoutes:
     """The request handlers of the review page. Creating it starts the media worker processes, so it must be closed.
 
@@ -128,7 +146,12 @@ class ReviewRoutes:
 
     def __init__(self, state: ReviewState, name: str, read_only: str | None) -> None:
         self._state = state
-        self._name = name
+        # The page keeps its unsaved decisions in the browser, under the ids of the dataset and of this run of the server.
+        self._page_contents = {
+            "name": name,
+            "dataset": fingerprint(path=ascii(str(state.dataset)))[:16],
+            "run": secrets.token_hex(8),
+        }
         self._read_only_reason = read_only
         self._media = MediaService(state.dataset, state.export)
         self._media_export = state.export
@@ -159,6 +182,7 @@ class ReviewRoutes:
             web.post(f"{base}/batch", self._handle_batch),
             web.post(f"{base}/batch/preview", self._serve_caption_preview),
             web.post(f"{base}/cards", self._serve_cards),
+            web.post(f"{base}/positions", self._serve_positions),
             web.post(f"{base}/counts", self._serve_filter_counts),
             web.post(f"{base}/decisions", self._handle_decision),
             web.post(f"{base}/export", self._handle_export_update),
@@ -187,7 +211,7 @@ class ReviewRoutes:
     async def _serve_page(self, _: web.Request) -> web.Response:
         """Respond with the HTML of the review page."""
         assets = files("faceloom.review") / "assets"
-        page = assemble("Faceloom review", assets, _SCRIPTS, {"name": self._name}, served=True)
+        page = assemble("Faceloom review", assets, _SCRIPTS, self._page_contents, served=True)
         return web.Response(body=page, content_type="text/html", charset="utf-8")
 
     async def _serve_summary(self, _: web.Request) -> web.Response:
@@ -289,17 +313,7 @@ class ReviewRoutes:
 
         def make_response(state: ReviewState) -> dict[str, Any]:
             query = cards_request.query
-            listings = self._listings
-
-            # Find or compute the listing, move it to the end of the cache, and evict the least recently used ones.
-            # People have an edition of their own, because a merge or a split renumbers them without renumbering the
-            # samples.
-            key = (cards_request.listing, query, state.people.edition if query.view == "people" else state.edition)
-            rows = listings.pop(key, None)
-            rows = listings[key] = find_matching_rows(state, query) if rows is None else rows
-            while len(listings) > _MAX_CACHED_LISTINGS or sum(map(len, listings.values())) > _MAX_CACHED_ROWS:
-                del listings[next(iter(listings))]
-
+            rows = self._get_listing(state, cards_request.listing, query)
             found_position = find_card_position(state, query, rows, cards_request.find) if cards_request.find else None
             page_cards = cards.make_cards(state, query, rows[cards_request.start :][: cards_request.count])
             if query.is_search and query.by_source:
@@ -312,6 +326,30 @@ class ReviewRoutes:
                 ):
                     card["group"] = {"before": position - start, "size": stop - start}
             return {"total": len(rows), "found": found_position, "cards": page_cards}
+
+        return web.json_response(await self._run_with_state(make_response))
+
+    def _get_listing(self, state: ReviewState, name: str, query: ListingQuery) -> RowIndices:
+        """Return the rows of a listing, which are computed on first use. The least recently used listings are forgotten."""
+        listings = self._listings
+
+        # People have an edition of their own, because a merge or a split renumbers them without renumbering the samples.
+        key = (name, query, state.people.edition if query.view == "people" else state.edition)
+        rows = listings.pop(key, None)
+        rows = listings[key] = find_matching_rows(state, query) if rows is None else rows
+        while len(listings) > _MAX_CACHED_LISTINGS or sum(map(len, listings.values())) > _MAX_CACHED_ROWS:
+            del listings[next(iter(listings))]
+        return rows
+
+    async def _serve_positions(self, request: web.Request) -> web.Response:
+        """Respond with the position and the present id of each of the requested cards that a listing has."""
+        asked = _PositionsRequest.model_validate_json(await request.read())
+
+        def make_response(state: ReviewState) -> list[tuple[int, str]]:
+            rows = self._get_listing(state, asked.listing, asked.query)
+            positions = np.flatnonzero(np.isin(rows, find_card_rows(state, asked.query, asked.targets)))
+            ids = get_card_ids(state, asked.query).take(rows[positions])
+            return list(zip(positions.tolist(), ids.to_pylist(), strict=True))
 
         return web.json_response(await self._run_with_state(make_response))
 

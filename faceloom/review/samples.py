@@ -4,6 +4,8 @@ The other parts of the review identify a sample by its row number in this table.
 stores: a sample is omitted if it was *replaced* (its footage was processed again) or taken down.
 """
 
+from functools import cached_property
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -13,7 +15,10 @@ from faceloom.builder.overview.ranking import PROXIMITY_COLUMNS
 from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.record_types import RowDict
 from faceloom.review.texts import SampleTexts
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.replaced import list_recut_ids
 
 
 class ReviewSamples:
@@ -68,6 +73,19 @@ class ReviewSamples:
         if row < 0:
             raise UserError("this sample is no longer in the dataset; reload the page")
         return row
+
+    def find_recut(self, clip_id: str) -> list[RowDict]:
+        """Return the rows that a sample had, if it was replaced only to apply a cut, and its video is unchanged since."""
+        if pc.index(self.replaced.recut_ids, clip_id).as_py() < 0:  # This spares most lookups the reading of files.
+            return []
+        return list(self._recut_spans.filter(pc.field("clip_id") == clip_id).to_pylist())
+
+    @cached_property
+    def _recut_spans(self) -> pa.Table:
+        """The samples that were replaced only to apply a cut, without those whose video has been overwritten."""
+        spans = read_sample_spans(self.overview.table.root, sorted(self.replaced.recut_blocks))
+        recut_ids = pa.array(list_recut_ids(self.replaced.read_samples()), pa.string())
+        return spans.filter(pc.is_in(spans["clip_id"], recut_ids))
 
     def align_columns(self, rows: pa.Table) -> list[pa.Array]:
         """Reorder the columns of a table so that they have one value per row of :attr:`spans`.

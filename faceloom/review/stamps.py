@@ -8,6 +8,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from faceloom.fingerprint import fingerprint
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, RECORD_NAME
 from faceloom.storage.remote_files import get_entry_version, list_entries
 from faceloom.storage.urls import is_remote
@@ -62,6 +63,6 @@ class ChangeStamps:
     def _read_remote_folder_stamp(self, folder: Path) -> object:
         """Return a hash of the names and versions in a remote folder, listing it again if the cached hash is too old."""
         if folder not in self._folders or time.monotonic() - self._folders[folder][0] > _RELIST_INTERVAL_S:
-            versions = frozenset((name, get_entry_version(entry)) for name, entry in list_entries(folder).items())
-            self._folders[folder] = time.monotonic(), hash(versions)
+            versions = {name: ascii(get_entry_version(entry)) for name, entry in list_entries(folder).items()}
+            self._folders[folder] = time.monotonic(), fingerprint(versions=versions)
         return self._folders[folder][1]

@@ -5,9 +5,8 @@ The dataset's files are watched in groups: ``clips`` (the samples), ``people``, 
 groups that have changed. In shapes, N is the number of samples.
 """
 
-import secrets
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import cache, partial
@@ -31,6 +30,7 @@ from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.stills import STILLS_LIST
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.prompts import has_caption
+from faceloom.fingerprint import fingerprint
 from faceloom.people.names import normalise_person_name
 from faceloom.people.step import find_people
 from faceloom.review.columns import ReviewColumns
@@ -56,8 +56,6 @@ from faceloom.shards.decisions.decisions import (
     write_decisions,
 )
 from faceloom.shards.decisions.origins import get_sample_place
-from faceloom.shards.decisions.places import read_sample_spans
-from faceloom.shards.decisions.replaced import list_recut_ids
 from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
@@ -130,7 +128,8 @@ class ReviewState:
         stores: Whether computed overview tables may be cached in the dataset. The caller must then hold a lease.
 
     Attributes:
-        edition: A random token that changes when the rows of samples, stills or stretches may have got other numbers.
+        edition: A token that changes when the rows of samples, stills or stretches may have got other numbers. It stays
+            the same after a restart of the server, so that a decision that was not saved can be sent again.
         revision: A counter that increases whenever something that the page shows may have changed.
         decisions: All decisions, oldest first, including those that were undone.
         in_force: The active decisions, oldest first.
@@ -247,7 +246,7 @@ class ReviewState:
             self.columns = ReviewColumns(self.dataset, samples)
             self.source_names = SourceNames.from_rows(samples.spans, people.face_tracks)
         if must_reload_samples or "stills" in changed_groups:
-            self.edition = secrets.token_hex(4)
+            self.edition = fingerprint(files=ascii([stamps["clips"], stamps["stills"], default_caption]))[:16]
             self._rejected = None
             self._cuts = None
         self.samples: ReviewSamples = samples
@@ -321,19 +320,10 @@ class ReviewState:
         Raises:
             UserError: If the dataset no longer has the sample.
         """
-        replaced = self.samples.replaced
-
-        # ``recut_ids`` has the former ids of the samples that were replaced only to apply a cut. Any other id is looked
-        # up directly. So is one whose video has been overwritten since, which ``list_recut_ids`` omits; that test comes
-        # second because it reads files.
-        if pc.index(replaced.recut_ids, clip_id).as_py() < 0 or clip_id not in list_recut_ids(replaced.read_samples()):
+        former_samples = self.samples.find_recut(clip_id)
+        if not former_samples:
             return self.samples.find_row(clip_id)
-        former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_blocks))
-        rows = [
-            row
-            for sample in former_samples.filter(pc.field("clip_id") == clip_id).to_pylist()
-            for row in self._resolver.find_sample(self.get_place(sample))
-        ]
+        rows = [row for sample in former_samples for row in self._resolver.find_sample(self.get_place(sample))]
         if len(rows) != 1:
             raise UserError("a cut has replaced this sample with another one")
         return rows[0]
@@ -369,6 +359,11 @@ class ReviewState:
         return [
             decision for decision in self.in_force if decision.of == "person" and decision.action in ("drop", "keep")
         ]
+
+    def find_remaining_drops(self, drops: Sequence[ReviewDecision]) -> list[ReviewDecision]:
+        """Return the newest active drop of each sample that ``drops`` concern and that is dropped."""
+        rows = self._resolver.resolve(drops).drops
+        return [self.verdicts.drops[row][-1] for row in rows if row in self.verdicts.drops]
 
     def get_caption(self, row: int) -> str:
         """Return the current caption of the sample at ``row``: a reviewer's if there is one, and otherwise the

@@ -157,8 +157,10 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
     tab.click(".card:has-text('0:12.')")
     tab.press("k")
     tab.click(".card:has-text('0:05.5')")
-    tab.press("k", "1")
-    assert "would replace a neighbour" in tab.text("#said.wrong")
+    assert not tab.page.query_selector("#keep")  # It is a leftover.
+    leftover = tab.page.get_attribute("[aria-selected=true]", "data-id")
+    assert "would replace a neighbour" in server.decide("keep", "stretch", leftover, 422)["message"]
+    tab.press("1")
 
     tab.go_to(moved)
     tab.press("c")

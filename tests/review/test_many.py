@@ -82,6 +82,7 @@ def test_a_batch_counts_once_and_needs_its_listing(tab, server, root):
         tab.press("d")
     batch, saved = sent.value.post_data_json, (root / "decisions.jsonl").read_bytes()
     assert server.request("POST", "batch", json=batch).ok
+    del batch["targets"]  # as if the key had been pressed before the page knew the ids
     for change in ({"listing": "other"}, {"edition": "old"}, {"positions": [10**6]}, {"positions": []}):
         assert server.request("POST", "batch", json=batch | {"id": "0" * 16} | change).status_code == 422
     assert (root / "decisions.jsonl").read_bytes() == saved

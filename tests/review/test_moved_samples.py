@@ -8,6 +8,7 @@ import os
 import random
 import secrets
 from collections import Counter
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 import pytest
@@ -99,6 +100,46 @@ def test_a_caption_for_a_sample_that_a_cut_has_replaced_stays_on_the_page(studio
         tab.press("Enter")
         assert "“a long text” (a cut has replaced this sample" in tab.text("#unsaved")
     assert update(studio) == {0: "plain", 3: "plain"}
+
+
+@pytest.mark.parametrize("has_noticed", [True, False])
+def test_ticks_stay_with_their_samples_through_an_update(studio, server, browser, has_noticed):
+    cards = list_cards(server)
+    with opened(browser, server, "#sort=time") as tab, ExitStack() as polls:
+        tab.press("t", "ArrowRight", "t", "ArrowRight")
+        polls.enter_context(tab.delayed("summary"))
+        server.decide("cut", "clip", cards[0]["id"], cut=span_of(4))  # This also reorders the cards.
+        update(studio)
+        moved = list_cards(server)
+        if has_noticed:
+            polls.close()
+            tab.wait_for("document.querySelector('.badge.own.made') !== null")
+            ticked = tab.page.locator(".card[aria-checked=true]").all()
+            assert {card.get_attribute("data-id") for card in ticked} == {moved[1]["id"], moved[4]["id"]}
+        tab.press("d")
+        assert tab.text("#said") == "Dropped 2 samples"
+    assert update(studio).keys() == {3}
+
+
+def test_a_sample_that_a_cut_will_remove_is_marked_until_the_update(studio, server, browser):
+    cards = list_cards(server)
+    with opened(browser, server, "#sort=time") as tab:
+        assert cut_rejected(server, 1.5)
+        tab.wait_for("document.querySelector('.badge.own') !== null")
+        assert list(tab.shown().values()) == [None, "a cut will remove it", None]
+        tab.press("ArrowRight", "t")
+        assert "will be removed with its caption" in tab.text("#panel")
+
+        update(studio)
+        tab.wait_for("document.querySelector('.badge.own.made') !== null")
+        assert list(tab.shown().values()) == [None, "your cut", None]
+        assert "1 no longer selected" in tab.text("#said.wrong")
+
+        # The other samples have got new ids, but their files keep their names.
+        tab.press("Home")
+        assert cards[0]["id"] not in tab.shown()
+        assert f"Exported as{cards[0]['id']}" in tab.text("#panel")
+        assert (studio.export / f"videos/{cards[0]['id']}.mp4").exists()
 
 
 def test_moved_samples_keep_their_decisions_in_a_new_build(studio, server, tmp_path):

@@ -1,18 +1,26 @@
 """Slips of the hand, failures and a second reviewer, in a browser. None may lose a decision or misapply it."""
 
 import json
+import re
 from contextlib import ExitStack
 
 import pyarrow.parquet as pq
 import pytest
 
+from faceloom.curation.manifest.clips import Clip
+from faceloom.people.step import find_people
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.leases import lease_for_writing
+from tests.browser import READY
+from tests.curation.ledgers import write_whole_dataset
+from tests.curation.shows import show as show_video
 from tests.duplicates.copied_videos import CAMERA, PROXY, built, ids, trained_on
 from tests.review import many_clips
 from tests.review.many_clips import read, read_people
-from tests.review.serving import opened, served
+from tests.review.serving import Tab, opened, served
+from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.takedown.doubtful_people import make
+from tests.waiting import reserved_port
 
 root, server, tab = many_clips.root, many_clips.server, many_clips.tab
 
@@ -96,10 +104,95 @@ def test_undo_takes_back_only_ones_own_decisions(tab, browser, server, root):
         tab.press("u", "u")
         tab.click("#undo-latest")
         assert read(root) == {}
+        tab.press("u")
+        assert (read(root), "nothing to undo" in tab.text("#said")) == ({}, True)
         other.press("u")
         assert "already taken back elsewhere" in other.text("#said.wrong")
         other.press("Shift+U")
         assert (other.text("#said"), read(root)) == ("There is nothing to redo", {})
+
+
+@pytest.mark.parametrize("typed", ["", "!"])
+def test_after_a_conflict_only_a_choice_to_save_replaces_the_other_text(tab, server, root, typed):
+    first = next(iter(tab.shown()))
+    tab.page.fill("#caption", "mine")
+    server.decide("caption", "clip", first, text="theirs")
+    tab.press("Enter")
+    for elsewhere in ("#card-1", "#unsaved p"):
+        tab.click("#caption")
+        tab.page.keyboard.type(typed)
+        tab.click(elsewhere)
+        assert (read(root, "captions"), "“mine" in tab.text("#unsaved")) == ({first: "theirs"}, True)
+        tab.click("#card-0")
+    tab.click("#caption")
+    tab.click("#unsaved .discard")
+    assert (read(root, "captions"), tab.page.is_hidden("#unsaved")) == ({first: "theirs"}, True)
+
+    tab.wait_for("caption.value === 'theirs'")
+    tab.page.fill("#caption", "mine")
+    server.decide("caption", "clip", first, text="theirs again")
+    tab.press("Enter")
+    tab.click("#unsaved .retry")
+    assert read(root, "captions") == {first: "mine"}
+
+
+def test_an_undo_says_whose_decision_still_applies(tab, server, root):
+    first, second = list(tab.shown())[:2]
+    tab.press("d")
+    server.decide("drop", "clip", first)
+    tab.press("u")
+    assert "but the decision of another reviewer or tab still applies: dropped the sample" in tab.text("#said")
+
+    tab.page.fill("#caption", "mine")
+    tab.press("Enter")
+    server.decide("caption", "clip", second, text="theirs")
+    for key in ("u", "Shift+U"):
+        tab.press(key)
+        assert re.search("another reviewer or tab still applies: changed the caption .* to “theirs”", tab.text("#said"))
+    assert (set(read(root)), read(root, "captions")) == ({first}, {second: "theirs"})
+
+    tab.press("s", "d", "u")
+    assert "but another decision of yours still applies: dropped the shot" in tab.text("#said")
+
+    # An earlier caption that returns is what an undo is for.
+    tab.go_to(second)
+    tab.page.fill("#caption", "mine again")
+    tab.press("Enter", "u")
+    assert "still applies" not in tab.text("#said")
+
+
+def test_unsaved_decisions_are_listed_at_the_new_url_of_a_restarted_server(browser, tmp_path):
+    root = film_people(tmp_path / "set")
+    port = reserved_port()
+    with served(root, "--port", port) as old, opened(browser, old, "#view=rejected") as tab:
+        tab.fail_next_save()
+        tab.press("d", "1")
+        old.stop()
+        tab.press("t", "d", "Escape", "ArrowRight", "d")
+        assert tab.page.locator("#unsaved li").count() == 3
+
+        with served(root, "--port", port) as new:
+            new_tab = Tab(tab.page.context.new_page())
+            new_tab.page.goto(new.url)
+            new_tab.page.wait_for_selector(READY)
+            tab.wait_for("unsaved.hidden")  # so that no other tab takes them over a second time
+            for _ in range(3):
+                new_tab.click("#unsaved .retry")
+            assert new_tab.page.is_hidden("#unsaved")
+    assert [(each.action, each.of) for each in read_decisions(root)] == [("drop", "stretch"), *[("drop", "clip")] * 2]
+    assert len(read(root)) == 2
+
+
+def test_back_returns_to_the_previous_view_and_card(tab):
+    second = list(tab.shown())[1]
+    tab.press("ArrowRight")
+    tab.wait_for(f"location.hash.endsWith('{second}')")
+    tab.press("2")
+    tab.wait_for("location.hash.includes('view=people')")
+    tab.page.go_back()
+    tab.wait_for(f"document.querySelector('.clips [aria-selected=true]')?.dataset.id === '{second}'")
+    tab.page.go_forward()
+    tab.wait_for("grid.className === 'people'")
 
 
 def test_a_double_click_drops_one_sample(tab, root):
@@ -185,6 +278,52 @@ def people(tmp_path):
     person_ids, _ = make(root := tmp_path / "set", 0, 3, 6)
     with served(root) as server:
         yield server, root, person_ids
+
+
+def film_people(root):
+    """Write a dataset in which Anna and Bo have a sample each, and Anna also has a rejected time span."""
+    anna = video("anna.mp4", Seen(face("anna")), Seen(face("anna", 1), t0_s=6.0, rule="yaw"))
+    find_people(embedded_dataset(root, anna, video("bo.mp4", Seen(face("bo")))))
+    return root
+
+
+def test_keeping_rejected_footage_of_a_dropped_person_shows_that_and_asks_first(browser, tmp_path):
+    with served(root := film_people(tmp_path / "set")) as server:
+        anna = server.cards(source="anna")[0]["person"]["id"]
+        server.decide("name", "person", anna, text="Anna")
+        server.decide("drop", "person", anna)
+        assert "who is dropped" in server.decide("cut", "stretch", "0", 409)["message"]
+        with opened(browser, server, "#view=rejected") as tab:
+            assert "dropped person: Anna" in tab.text("#card-0")
+            for answer, actions in (("#disagree", []), ("#agree", ["cut", "keep"])):
+                tab.page.keyboard.press("k")
+                assert f"shows Anna ({anna}), who is dropped" in tab.page.text_content("#question[open]")
+                tab.click(answer)
+                assert [each.action for each in read_decisions(root)[2:]] == actions
+
+
+def test_a_leftover_offers_only_a_cut(browser, tmp_path):
+    told = (0, 0, 4, "kept"), (0, 4, 6, "leftover")
+    write_whole_dataset(tmp_path / "set", [show_video(Clip("set", "talk.mp4", "/talk.mp4"), *told)])
+    with served(tmp_path / "set") as server, opened(browser, server, "#view=rejected") as tab:
+        assert [each.get_attribute("id") for each in tab.page.locator("#panel button").all()] == ["cut"]
+
+
+def test_escape_cancels_a_merge_and_a_new_name_keeps_the_persons_samples(browser, people):
+    server, root, (anna, bo, _) = people
+    server.decide("name", "person", anna, text="Anna")
+    with opened(browser, server, f"#view=people&at={bo}") as tab:
+        tab.press("m", "Escape")
+        tab.go_to(anna)
+        tab.press("m", "Escape", "c")
+        assert [each.action for each in read_decisions(root)] == ["name"]
+        (sample,) = tab.shown()
+        tab.press("2")
+        tab.page.fill("#person-name", "Bea")
+        tab.press("Enter")
+        assert tab.text("#said") == f"Named {anna} “Bea”"
+        tab.press("1")
+        assert list(tab.shown()) == [sample]
 
 
 def read_names(root):

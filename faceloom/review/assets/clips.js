@@ -19,7 +19,7 @@ function personActions(person, who) {
 }
 
 function personFilter(person) {
-  const onclick = () => filters.open({ ...filters.query, person: nameOf(person) }, grid.current.id).then(() => grid.box.focus());
+  const onclick = () => filters.open({ ...filters.query, person: person.id }, grid.current.id).then(() => grid.box.focus());
   return [nameOf(person), " ", h("button", { type: "button", id: "show-person", onclick }, "Show only this person")];
 }
 
@@ -105,6 +105,7 @@ const clipsView = {
       ["Person", card.person && personFilter(card.person)],
       ["Video", whereText(card)],
       ["Id", card.id],
+      ["Exported as", card.exported_as && `${card.exported_as}, its id before a cut in this video`],
     ]));
     this.showColumns();
   },

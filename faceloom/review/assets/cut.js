@@ -4,10 +4,11 @@ const ZOOM = 1.04;
 const INTO_S = 0.002; // a seek to the very start of a frame may show the frame before
 const CUT_BADGES = { made: "your cut", waiting: "your cut: pending", undone: "cut undone: pending", refused: "cut refused" };
 
-const cutBadge = ({ cut }) => cut && badge(CUT_BADGES[cut.state], `own ${cut.state}`);
+const cutBadge = ({ cut, displaced_by: span }) => (span ? badge("a cut will remove it", "own refused") : cut && badge(CUT_BADGES[cut.state], `own ${cut.state}`));
 
-function cutFact({ cut }) {
+function cutFact({ cut, displaced_by: span }) {
   const when = server.summary.export ? "when you update the export" : "by the next build";
+  if (span) return ["Removal", `The cut from ${span} overlaps this sample, which will be removed with its caption ${when}.`];
   const words = cut && { made: "applied, regardless of the filters", waiting: `${cut.note}; will be applied ${when}${cut.restores ? ", which also restores the sample" : ""}`, undone: `will be undone ${when}`, refused: `refused: ${cut.note}` };
   return ["Your cut", words?.[cut.state]];
 }
@@ -151,7 +152,8 @@ const cutter = {
     const result = await saving.decide({ action: "cut", ...subject, cut: { t0_s: start, t1_s: cutSpan.end(this.cut), crop: corners } }, null);
     if (subject !== this.subject) return;
     if (result instanceof Error) this.enter("ready", `Not saved: ${result.message}`);
-    else this.dialog.close();
+    else if (result) this.dialog.close();
+    else this.enter("ready");
   },
 
   commandFor(key, isLarge) {

@@ -1,4 +1,5 @@
-// A field that saves when it is left. What could not be saved stays in it, also while other cards are shown.
+// A field that saves its changes when it is left. What could not be saved stays in it, also while other cards are shown.
+// Only Enter sends that again, or replaces a text that somebody else has saved meanwhile.
 class Editor {
   constructor(field, label, wishOf) {
     Object.assign(this, { field, wishOf, sending: new Map(), target: null, saved: "", began: null });
@@ -12,7 +13,8 @@ class Editor {
         const failed = this.failedWish(this.began.target);
         if (failed) saving.discard(failed);
         this.began = null;
-      } else if (event.key !== "Enter" || event.shiftKey) return;
+      } else if (event.key === "Enter" && !event.shiftKey) this.began.insists = true;
+      else return;
       event.preventDefault();
       event.stopPropagation();
       grid.box.focus();
@@ -43,8 +45,9 @@ class Editor {
     const { began, field: { value: text } } = this;
     this.began = null;
     const failed = began && this.failedWish(began.target);
-    if (!began || (text === began.shown && !failed)) return this.show();
-    const draft = { text, was: this.sending.get(began.target)?.text.trim() ?? failed?.was ?? began.was };
+    if (!began || (text === began.shown && !(failed && began.insists))) return this.show();
+    const { was } = failed && began.insists ? unsaved.insisting(failed) : failed ?? began;
+    const draft = { text, was: this.sending.get(began.target)?.text.trim() ?? was };
     this.sending.set(began.target, draft);
     this.show();
     const wish = this.wishOf(began.target, draft);

@@ -9,6 +9,7 @@ const option = (value, text = value, title = null) => h("option", { value, title
 const filters = {
   form: byId("filters"),
   query: DEFAULTS,
+  addressed: null, // the query of the present entry in the browser's history
   left: {}, // by view: its query and selection when it was left
   columns: [],
   listsAll: false,
@@ -24,14 +25,19 @@ const filters = {
     const query = Object.fromEntries(Object.entries(given).filter(([name]) => Object.hasOwn(DEFAULTS, name)));
     const first = server.summary.stills && !Object.values(server.summary.counts).some(Boolean) ? "stills" : "clips";
     const view = Object.hasOwn(VIEWS, given.view) ? given.view : first;
-    return this.open({ ...query, view, conditions, reverse: given.reverse === "true", by_source: given.by_source !== "false" }, given.at?.slice(0, 64));
+    const opened = this.open({ ...query, view, conditions, reverse: given.reverse === "true", by_source: given.by_source !== "false" }, given.at?.slice(0, 64));
+    this.addressed = this.query;
+    return opened;
   },
 
+  // Other filters get an entry of their own in the history, so that Back returns to these. Another selection does not.
   toAddress() {
     const { conditions, ...fields } = this.query;
     const changed = Object.entries(fields).filter(([name, value]) => value !== DEFAULTS[name]);
     changed.push(...conditions.map((each) => ["and", each.join(" ")]));
-    history.replaceState(null, "", `#${new URLSearchParams([...changed, ["at", grid.current?.id ?? ""]])}`);
+    const hash = `#${new URLSearchParams([...changed, ["at", grid.current?.id ?? ""]])}`;
+    history[this.query === this.addressed || hash === location.hash ? "replaceState" : "pushState"](null, "", hash);
+    this.addressed = this.query;
   },
 
   switchTo(view) {

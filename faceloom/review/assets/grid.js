@@ -15,16 +15,18 @@ const grid = {
   onSelection: () => {},
 
   // Starts a new listing, at the card with this id if it has one. Its order stays until the next listing.
-  // If it cannot be fetched, the grid shows the error, because the earlier cards would pass for its result.
+  // The ticks stay if the filters are the same. If it cannot be fetched, the grid shows the error, because the earlier cards would pass for its result.
   async show(view, query, id = "") {
     const listing = { name: randomId(), query, edition: server.summary.edition, pages: new Map(), total: 0, age: 0, fetching: false, error: null };
     this.latest = listing;
-    let selected = 0;
+    const isRenewed = query === this.listing?.query;
+    let [selected, ticked] = [0, []];
     try {
       const found = await this.fetchPage(listing, 0, id);
       listing.isFound = found !== null;
       selected = found ?? 0;
       if (selected >= PAGE) await this.fetchPage(listing, Math.floor(selected / PAGE));
+      if (isRenewed) ticked = await many.findIn(listing);
     } catch (error) {
       Object.assign(listing, { error, total: 0, pages: new Map() });
     }
@@ -33,7 +35,9 @@ const grid = {
     this.box.className = query.view;
     this.box.setAttribute("aria-label", sentence(query.view));
     this.layOut();
-    many.set();
+    const lost = isRenewed ? many.ticked.size - ticked.length : 0;
+    if (lost) say(`${whole.format(lost)} no longer selected: replaced by a cut, or no longer matching the filters`, true);
+    many.set(ticked);
     this.box.scrollTop = 0;
     this.reveal();
     if (listing.error) throw listing.error;

@@ -147,7 +147,7 @@ window.addEventListener("beforeunload", (event) => {
 });
 
 async function start() {
-  const { name } = JSON.parse(byId("contents").textContent);
+  const { name, ...identity } = JSON.parse(byId("contents").textContent);
   byId("name").textContent = name;
   document.title = `${name}: review`;
   byId("filtering").open = !matchMedia("(max-width: 760px)").matches;
@@ -156,7 +156,7 @@ async function start() {
   for (const view of Object.keys(VIEWS)) clicks[`view-${view}`] = () => filters.switchTo(view);
   for (const [id, run] of Object.entries(clicks)) byId(id).addEventListener("click", () => { grid.box.focus(); run(); });
   filters.form.elements.person.addEventListener("focus", () => filters.suggest());
-  unsaved.draw();
+  unsaved.load(identity);
   server.onSummary = showSummary;
   grid.onSelection = showSelection;
   server.learn(await ask("summary"));

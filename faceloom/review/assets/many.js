@@ -1,20 +1,21 @@
 // Several cards at once. While any is ticked, the panel and the keys are about the ticked ones.
 
 const many = {
-  ticked: new Set(), // positions in the grid's listing
+  ticked: new Map(), // the id, once it is known, by position in the grid's listing
   range: null, // where a range with Shift begins, and what was ticked before it
   element: byId("many"),
 
   get possible() { return Boolean(grid.view?.noun && grid.listing.total); },
 
-  // What a batch is about: the ticked cards, or else all that the filters show.
+  // What a batch is about: the ticked cards, or else all that the filters show. Unlike positions, ids outlast the listing.
   get scope() {
     const { name, query, edition } = grid.listing;
-    return { listing: name, query, edition, positions: this.ticked.size ? [...this.ticked] : null };
+    const positions = this.ticked.size ? [...this.ticked.keys()] : null;
+    return { listing: name, query, edition, positions, targets: positions && this.ticked.values().every(Boolean) ? Object.fromEntries(this.ticked) : null };
   },
 
-  set(positions = [], range = null) {
-    Object.assign(this, { ticked: new Set(positions), range });
+  set(ticked = [], range = null) {
+    Object.assign(this, { ticked: new Map(ticked), range });
     const count = this.ticked.size;
     this.element.hidden = !count;
     if (count) refill(this.element, h("h2", {}, `${whole.format(count)} ${noun(count, grid.view.noun)} selected`), buttons(this.actions()));
@@ -22,25 +23,33 @@ const many = {
   },
 
   // A listing keeps the cards that no longer match its filters, and the view of stills has rejected images. The server
-  // skips both, so ask it which they are, and untick them.
+  // skips both, so ask it which they are, and untick them. It also knows the ids of the cards that were never fetched.
   async tick(positions) {
-    this.set(positions);
+    this.set(Array.from(positions, (position) => [position, this.ticked.get(position) ?? grid.cardAt(position)?.id]));
     const { ticked, scope } = this;
     if (!ticked.size) return;
     server.count(1);
     await Promise.all([server.queue, new Promise((resolve) => setTimeout(resolve, 100))]);
     const found = ticked === this.ticked && await ask("batch/preview", { ...scope, action: "keep", id: randomId() }).catch(complain);
     server.count(-1);
-    if (ticked !== this.ticked || !found?.skipped.length) return;
+    if (ticked !== this.ticked || !found) return;
+    for (const [position, id] of Object.entries(found.targets)) ticked.set(Number(position), id);
+    if (!found.skipped.length) return;
     for (const position of found.skipped) ticked.delete(position);
     this.set(ticked, this.range);
     say(`${whole.format(found.skipped.length)} not selected: ${grid.view === stillsView ? "rejected, or " : ""}no longer matching the filters`);
   },
 
+  // Resolves to the ticks as they are in another listing, in which the same cards may have other positions and ids.
+  async findIn({ name, query }) {
+    const { ticked } = this;
+    const found = ticked.size ? await ask("positions", { listing: name, query, targets: [...ticked.values()].filter(Boolean) }) : [];
+    return ticked === this.ticked ? found : this.findIn({ name, query });
+  },
+
   toggle(index) {
     if (!this.possible) return;
-    if (!this.ticked.delete(index)) this.ticked.add(index);
-    this.tick(this.ticked);
+    this.tick(new Set(this.ticked.keys()).symmetricDifference(new Set([index])));
   },
 
   span(from, to, before = []) {
@@ -53,7 +62,7 @@ const many = {
 
   // With Shift, it ticks all cards on the way.
   moveTo(index, { shiftKey }) {
-    const range = shiftKey && this.possible ? this.range ?? { from: grid.selected, before: [...this.ticked] } : null;
+    const range = shiftKey && this.possible ? this.range ?? { from: grid.selected, before: [...this.ticked.keys()] } : null;
     grid.select(index);
     if (range) this.span(range.from, grid.selected, range.before);
     this.range = range;
@@ -67,12 +76,12 @@ const many = {
   },
 
   async decide(action) {
-    const { scope } = this;
+    const { scope, ticked } = this;
     this.set();
     grid.box.focus();
     const count = scope.positions.length;
     const result = await saving.decide({ action, ...scope }, `${whole.format(count)} ${noun(count, grid.view.noun)}`);
-    if (result instanceof Error && scope.listing === grid.listing.name) this.set(scope.positions);
+    if (result instanceof Error && scope.listing === grid.listing.name) this.set(ticked);
   },
 
   actions() {

@@ -8,7 +8,7 @@ const peopleView = {
   textHeight: 65,
   nothing: "Nobody matches these filters.",
   statuses: { "": "with samples or stills", doubtful: "may have a second id", dropped: "dropped", all: "all" },
-  keys: [["N", "name the person"], ["M", "merge two people: press it on one, then on the other"], ["F", "go to the faces; Space selects one"],
+  keys: [["N", "name the person"], ["M", "merge two people: press it on one, then on the other; Esc cancels"], ["F", "go to the faces; Space selects one"],
     ["X", "split the selected faces off as a new person"], ["P", "drop or restore the person"], ["O", "keep only this person, and drop everybody else"],
     ["C, S", "show the person's samples or stills"]],
   merging: null,
@@ -32,8 +32,8 @@ const peopleView = {
     const other = this.merging;
     const merging = !other ? "Merge with…" : other.id === card.id ? "Cancel merge" : `Merge with ${nameOf(other)}`;
     return [
-      { key: "c", name: "show-clips", label: "Show samples", run: () => filters.open({ view: "clips", person: nameOf(card) }) },
-      ...(server.summary.stills ? [{ key: "s", name: "show-stills", label: "Show stills", run: () => filters.open({ view: "stills", person: nameOf(card) }) }] : []),
+      { key: "c", name: "show-clips", label: "Show samples", run: () => filters.open({ view: "clips", person: card.id }) },
+      ...(server.summary.stills ? [{ key: "s", name: "show-stills", label: "Show stills", run: () => filters.open({ view: "stills", person: card.id }) }] : []),
       { key: "m", name: "merge", label: merging, run: () => this.merge(card) },
       { key: "x", name: "split", label: "Split off selected faces", run: () => this.split(card) },
       ...personActions(card, { target: card.id }),
@@ -43,6 +43,10 @@ const peopleView = {
   shortcuts: {
     n: () => peopleView.name.edit(),
     f: () => byId("faces")?.querySelector("button")?.focus(),
+    escape: () => {
+      if (peopleView.merging) peopleView.merge(peopleView.merging);
+      grid.box.focus();
+    },
   },
 
   merge(card) {
@@ -69,6 +73,7 @@ const peopleView = {
   parts() { return [this.above, this.name.element, this.below]; },
 
   panel(card) {
+    if (card.id === this.merging?.id) this.merging = card; // it may have got another name
     refill(this.above, h("h2", { dir: "auto" }, card.name ? `${card.name} (${card.id})` : card.id), buttons(this.actions(card)));
     this.name.show(card.id, card.name ?? "");
     const key = `${card.id} ${card.faces} ${card.seen}`;
