@@ -9,6 +9,7 @@ from itertools import pairwise
 import av
 import numpy as np
 import pytest
+from playwright.sync_api import expect
 
 from faceloom.animation.app.page import serving
 from faceloom.animation.app.studio import Studio
@@ -119,7 +120,62 @@ def test_the_error_of_a_job_names_the_file_literally(browser, address, files, mo
     with opened(browser, address) as page:
         upload_pair(page, files / "man.png", files / "talk.mp4")
         page.click("#animate")
-        assert page.inner_text(".toast-body").endswith(f"{MARKUP}.mp4 cannot be decoded")
+        assert page.inner_text("#made .problem") == f"{MARKUP}.mp4 cannot be decoded"
+
+
+def test_a_video_that_is_damaged_in_the_middle_is_called_so_until_the_next_upload(
+    browser, address, files, man, tmp_path
+):
+    data = bytearray(videos.write(tmp_path / "whole.mp4", list(man[:36]), rate=12).read_bytes())
+    with av.open(str(tmp_path / "whole.mp4")) as container:
+        for packet in list(container.demux(video=0))[15:25]:
+            data[packet.pos : packet.pos + packet.size] = bytes(packet.size)
+    (damaged := tmp_path / "broken.mp4").write_bytes(data)
+    with opened(browser, address) as page:
+        upload_pair(page, files / "man.png", damaged)
+        page.click("#animate")
+        assert re.match(r"broken.mp4 is damaged.* at 1\.\d+ s", page.inner_text("#made .problem"))
+        remove(page, "driving")
+        upload(page, "driving", files / "talk.mp4")
+        says(page, "driving-told", "0.4 s long")
+        animate(page)
+        assert "broken.mp4" not in page.inner_text("body")
+
+
+@pytest.mark.parametrize("columns", [slice(16, 160), slice(48, 128)], ids=["square", "upright"])
+def test_the_buttons_for_trimming_are_visible_for_a_tall_video(browser, address, man, tmp_path, columns):
+    path = videos.write(tmp_path / "tall.mp4", [np.ascontiguousarray(frame[:, columns]) for frame in man[:12]], rate=12)
+    with opened(browser, address) as page:
+        upload(page, "driving", path)
+        wait_for(page, "document.querySelector('#driving video')?.readyState >= 2")
+
+        # Clicking scrolls even a box that a user cannot scroll, and so does focusing.
+        page.dispatch_event("#driving button[aria-label='Trim video to selection']", "click")
+        wait_for(page, "document.querySelectorAll('#timeline img').length === 10")
+        for part in ("video", "#timeline", ".edit-buttons button >> nth=0", ".edit-buttons button >> nth=1"):
+            expect(page.locator(f"#driving {part}")).to_be_in_viewport(ratio=0.99)
+
+
+def test_a_phones_video_is_played_trimmed_and_names_the_result(browser, address, files, man, tmp_path):
+    sound = videos.clicks(1.0, [0.2])
+    path = videos.write(tmp_path / "phone.mov", list(man[:12]), rate=12, sound=sound).rename(tmp_path / "phone.MOV")
+    with opened(browser, address) as page:
+        upload_pair(page, files / "man.png", path)
+        says(page, "driving-told", "The video is 1.0 s long, 176×144 px, with audio.")
+        wait_for(page, "document.querySelector('#driving video').videoWidth === 176")
+        cut_in_half(page)
+        wait_for(page, r"/is 0\.[456] s long/.test(document.querySelector('#driving-told').innerText)")
+        animate(page)
+        assert (result := download(page)).suggested_filename == "man_phone.mp4"
+        assert len(decode(result.path())) < 12
+
+
+def test_a_file_that_is_too_large_is_refused_with_the_limit_that_the_page_states(browser, address, tmp_path):
+    (tmp_path / "large.mp4").write_bytes(bytes(3_000_000))
+    with opened(browser, address) as page:
+        assert "Limits: 1 MB per file" in page.inner_text("body")
+        upload(page, "driving", tmp_path / "large.mp4")
+        assert re.search(r"\b1(\.0)? MB", page.inner_text(".toast-body"), re.IGNORECASE)
 
 
 # Chromium reports an error for the AVI file. Of the MP4 file it plays the audio, without an image or an error.

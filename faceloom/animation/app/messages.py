@@ -6,7 +6,10 @@ from pathlib import Path
 from typing import Any
 
 Upload = dict[str, Any]
-"""Gradio's description of an uploaded file: ``path`` is its temporary path, and ``orig_name`` the user's name for it."""
+"""Gradio's description of an uploaded file: ``path`` is its temporary path, and ``orig_name`` the user's name for it.
+
+The page adds ``untrimmed_path`` to a driving video that is to be animated. The result is named after that file.
+"""
 
 _CLI_ADVICE_PATTERN = re.compile(r"; [^;]* with --\S+|use --stitch auto, or |with --\S+")
 """Matches the parts of error messages that mention command-line options."""

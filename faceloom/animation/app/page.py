@@ -25,6 +25,8 @@ _CSS = """
 .message p { margin: 4px 2px; overflow-wrap: anywhere; }
 .message p.problem { color: #b3261e; font-weight: 600; }
 .dark .message p.problem { color: #ffb4ab; }
+#driving { min-height: 260px; }
+#driving video { max-height: 214px; }
 #driving:has(video[data-unplayable]) :is(.controls, button[aria-label^="Trim"]) { display: none; }
 footer, #convert, #playable, #converted { display: none !important; }
 """
@@ -34,10 +36,21 @@ footer, #convert, #playable, #converted { display: none !important; }
 # hidden button `convert`. A copy then arrives in the hidden player `playable`, and the original's folder, which is a hash
 # of its content, in `converted`. If the visible player still has that upload, it gets the copy as its source. The upload
 # itself is what is animated. Gradio's `js=` cannot be used for this, because the page's policy forbids `eval`.
+#
+# Gradio refuses a file unless the browser calls it a video, and Chromium may know no type for a name such as `phone.MOV`.
+# So the script gives such a file a type, and the preview says if it is not a video.
 _SCRIPT = """<script>
 document.addEventListener("click", (event) => {
   if (event.target.closest("#animate")) document.getElementById("download").scrollIntoView({block: "end"});
 });
+for (const type of ["change", "drop"]) {
+  document.addEventListener(type, (event) => {
+    if (!event.target.closest("#driving")) return;
+    for (const file of (event.dataTransfer ?? event.target).files ?? []) {
+      if (!file.type) Object.defineProperty(file, "type", {value: "video/unknown"});
+    }
+  }, true);
+}
 for (const type of ["error", "loadedmetadata"]) {
   document.addEventListener(type, (event) => {
     const video = event.target;
@@ -63,6 +76,8 @@ class _TabState:
     """What the server remembers of one browser tab. A running job sees the changes that other events make."""
 
     num_upload_changes: int = 0
+    untrimmed_path: str | None = None
+    """The path of the driving video as it was uploaded. Gradio gives every trimmed one the same name."""
 
 
 class _UploadChangedError(Exception):
@@ -112,7 +127,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                 )
                 add_preview("portrait", "Face in the portrait")
             with gr.Column():
-                inputs["driving"] = gr.Video(label="Driving video", sources=["upload"], height=260, elem_id="driving")
+                inputs["driving"] = gr.Video(label="Driving video", sources=["upload"], elem_id="driving")
                 add_preview("driving", "Face in the driving video")
             with gr.Column():
                 steps = gr.Dropdown(
@@ -185,6 +200,9 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             tab.num_upload_changes += 1
             return None, "", gr.DownloadButton(value=None, interactive=False)
 
+        def remember_upload(tab: Any, driving: Any) -> None:
+            tab.untrimmed_path = driving and driving["path"]
+
         def make(
             tab: Any,
             portrait: Any,
@@ -195,7 +213,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             stitched: str,
             progress: Any = gr.Progress(),  # noqa: B008 - Gradio passes progress by this default
         ) -> Any:
-            """Animate the uploads, and return the side-by-side video, the summary and the download button."""
+            """Animate the uploads, and return the side-by-side video, the summary or the error, and the download button."""
             num_changes_at_start = tab.num_upload_changes
 
             def report(task: str, num_done: int, total: int) -> None:
@@ -209,13 +227,16 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             progress(0.0, desc="loading the model")
             try:
                 side_by_side_path, result_path, paragraphs = studio.animate(
-                    portrait, driving, steps, guidance, seed, stitched, report
+                    portrait, driving | {"untrimmed_path": tab.untrimmed_path}, steps, guidance, seed, stitched, report
                 )
             except _UploadChangedError:
                 return gr.skip()
             except UserError as error:
-                # Gradio renders the message as HTML.
-                raise gr.Error(html.escape(str(error)), duration=None, print_exception=False) from None
+                return (
+                    None,
+                    format_paragraph(str(error), is_error=True),
+                    gr.DownloadButton(value=None, interactive=False),
+                )
             summary_html = "".join(map(format_paragraph, paragraphs))
             return side_by_side_path, summary_html, gr.DownloadButton(value=result_path, interactive=True)
 
@@ -243,6 +264,10 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             show_progress="hidden",
             trigger_mode="multiple",
             **event_options,
+        )
+
+        inputs["driving"].upload(
+            remember_upload, [tab_state, inputs["driving"]], show_progress="hidden", **event_options
         )
 
         preview_handlers = {"portrait": look_at_portrait, "driving": look_at_driver}
@@ -310,7 +335,8 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
                         share=False,
                         quiet=True,
                         prevent_thread_lock=True,
-                        max_file_size=config.app.max_mb * 1_000_000,
+                        # Gradio shows this in units of 2**20 bytes. The exact limit is checked by the preview.
+                        max_file_size=config.app.max_mb * 2**20,
                         allowed_paths=[str(results_folder)],
                         ssr_mode=False,
                         footer_links=[],

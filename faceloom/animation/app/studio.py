@@ -130,8 +130,10 @@ class Studio:
         """
         self._delete_old_files()
         config = self._make_config(stitch=stitch, steps=steps, guidance=guidance, seed=seed)
+        untrimmed_path = Path(driving.get("untrimmed_path") or driving["path"])
+        request = AnimateRequest(Path(portrait["path"]), Path(driving["path"]), config, untrimmed_path)
         try:
-            animation = self._maker.ask(AnimateRequest(Path(portrait["path"]), Path(driving["path"]), config), report)
+            animation = self._maker.ask(request, report)
         except UserError as error:
             raise UserError(adapt_message(str(error), portrait, driving)) from None
 

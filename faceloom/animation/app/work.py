@@ -5,6 +5,8 @@ This code decodes users' uploads, so it runs in processes that are separate from
 """
 
 import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -26,6 +28,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files.given_files import image_size, name_file_in_errors
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.frame_times import sample_indices
@@ -77,6 +80,8 @@ class AnimateRequest:
     portrait: Path
     driving: Path
     config: AnimateConfig
+    untrimmed: Path | None = None
+    """The upload that the driving video was trimmed from, after which the result is named."""
 
 
 class Previewer:
@@ -112,7 +117,7 @@ class Previewer:
 
     def _preview_driving_video(self, request: PreviewRequest) -> tuple[NDArray[np.uint8], str]:
         """Return the first sampled frame of a driving video that shows a face, annotated, and a description for the user."""
-        with name_file_in_errors(request.path, "driving"):
+        with _report_damage(request.path), name_file_in_errors(request.path, "driving"):
             video_info = probe(str(request.path))
             length_s = _measure_length_s(video_info)
 
@@ -185,10 +190,11 @@ class UploadAnimator:
         # Downloads keep these file names. Each job has its own folder, because users' names may be equal.
         folder = self._folder / secrets.token_hex(8)
         folder.mkdir()
-        name = f"{_shorten_stem(ask.portrait)}_{_shorten_stem(ask.driving)}"
+        name = f"{_shorten_stem(ask.portrait)}_{_shorten_stem(ask.untrimmed or ask.driving)}"
         pair = Pair(ask.portrait, ask.driving, folder / f"{name}.mp4", folder / f"{name}_side-by-side.mp4")
-        prepared = prepare(pair, self._pipeline, self._reader, ask.config, report)
-        return animate(prepared, self._pipeline, ask.config, report)
+        with _report_damage(ask.driving):
+            prepared = prepare(pair, self._pipeline, self._reader, ask.config, report)
+            return animate(prepared, self._pipeline, ask.config, report)
 
 
 def check_limits(kind: Literal["portrait", "driving"], path: Path, config: AnimateConfig) -> None:
@@ -220,6 +226,21 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
             f"{path} is {width}x{height} px, which exceeds the limit of {limits.max_megapixels:g} megapixels; "
             "scale it down"
         )
+
+
+@contextmanager
+def _report_damage(path: Path) -> Iterator[None]:
+    """Say that a video is damaged if decoding it fails in the ``with`` block. It must have passed :func:`check_limits`.
+
+    That has decoded its first frame, so its format is not the cause.
+    """
+    try:
+        yield
+    except UserError as error:
+        if not isinstance(error.__context__, UnreadableVideoError):
+            raise
+        fault = str(error).removeprefix(f"{path}: ").rpartition(";")[0]
+        raise UserError(f"{path} is damaged: {fault}; upload an intact copy") from None
 
 
 def _measure_length_s(video_info: Probe) -> float:
