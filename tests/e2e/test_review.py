@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import os
 import shutil
 from pathlib import Path
 
@@ -9,15 +10,19 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
+from huggingface_hub import constants
 
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import Holder, lease_path, write
+from faceloom.weights import hub
 from tests import fetched, recordings, videos
 from tests.e2e.command import faceloom, shared_cluster
 from tests.e2e.review_options import OPTIONS
 from tests.review.cutting import drag, locate, read_editor
+from tests.review.nginx import nginx
 from tests.review.overlays import check_overlay
 from tests.review.serving import opened, served
+from tests.waiting import reserved_port
 
 pytestmark = pytest.mark.e2e
 
@@ -354,6 +359,47 @@ def test_the_page_tells_what_the_trainer_gets(build):
         away.rename(build.export)
         summary = server.get("summary")
         assert (summary["export"]["behind"], summary["counts"]["new"]) == (1, 5)
+
+
+def test_behind_a_proxy_clips_are_played_captioned_dropped_and_exported(browser, build, tmp_path):
+    port, inner_port, (captioned, gone) = reserved_port(), reserved_port(), build.his
+    options = "--port", inner_port, "--origin", f"https://review.localhost:{port}/proxy"
+    location = f"location /proxy/ {{ proxy_pass http://127.0.0.1:{inner_port}/; proxy_read_timeout 900; }}"
+    with (
+        served(build.root, *options, environment=shared_cluster()) as server,
+        nginx(tmp_path, port, location),
+        opened(browser, server, ignore_https_errors=True) as tab,
+    ):
+        tab.go_to(captioned)
+        tab.press("r")
+        assert plays_with_sound(tab)[2] == pytest.approx(33 / 16, abs=0.1)
+        tab.wait_for("[...sheet.querySelectorAll('img')].filter(image => image.naturalWidth).length === 5")
+        tab.page.fill("#caption", TEXT)
+        tab.press("Enter")
+        tab.go_to(gone)
+        tab.press("d")
+        prompts = updated(tab, build)
+    assert (set(prompts), prompts[captioned]) == (build.all - {gone}, TEXT)
+
+
+@pytest.mark.slow
+def test_a_search_with_the_real_siglip_finds_what_a_phrase_describes(browser, build, monkeypatch):
+    monkeypatch.setattr(constants, "HF_HUB_CACHE", os.environ["USERS_HF_HUB_CACHE"] or constants.default_cache_path)
+    model = hub.cached("google/siglip2-base-patch16-224")
+    assert model, "get the weights with: faceloom models fetch siglip2-base"
+    faceloom("add", build.root, "search", "--set", f"measures.search.model={model}")
+    hers = {*build.hers, *build.alone}
+    with served(build.root) as server, opened(browser, server, "#by_source=false") as tab:
+        for phrase, best in (("a woman", hers), ("a man with a bow tie in a car", set(build.his))):
+            tab.page.fill("[name=search]", phrase)
+            tab.press("Enter")
+            assert set(list(tab.shown())[: len(best)]) == best
+        tab.press("ArrowRight", "l", "d")
+        assert dropped(tab) == set(build.his)
+
+        tab.go_to(build.hers[0])
+        tab.press("m")
+        assert set(list(tab.shown())[:3]) == hers
 
 
 def test_an_export_opens_its_build_under_that_name(browser, build):
