@@ -1,5 +1,6 @@
 """Import the marks that were saved from the audit page into a dataset's decisions."""
 
+import operator
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from faceloom.shards.decisions.decisions import (
     ReviewDecision,
     append_decisions,
     read_decisions,
+    write_decisions,
 )
 from faceloom.shards.decisions.left_out import get_dropped_ids
 from faceloom.shards.decisions.origins import get_sample_place
@@ -28,6 +30,7 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
 
     The caller must hold the lease (lock) ``deciding``. A mark is imported only once, so what a reviewer has undone
     stays undone. A mark never restores a dropped sample, because a table has no date and may be older than the drop.
+    If an imported mark has got another note since, its decision gets that note, and keeps its place in the file.
 
     Args:
         say: Called with each note on marks that could not be used.
@@ -49,9 +52,8 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
 
     # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
     dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
-    new_decisions = [
-        decision for mark in usable_marks if (decision := _make_decision(mark, made_cuts)).id not in known_ids
-    ]
+    marked_decisions = [_make_decision(mark, made_cuts) for mark in usable_marks]
+    new_decisions = [decision for decision in marked_decisions if decision.id not in known_ids]
     accepted_decisions = [
         decision
         for decision in new_decisions
@@ -63,8 +65,14 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
             "a table cannot undo a drop"
         )
 
+    annotated_decisions = _update_notes(decisions, marked_decisions)
+    if num_annotated := sum(map(operator.ne, decisions, annotated_decisions, strict=True)):
+        notes.append(f"updated the note of {pluralize(num_annotated, 'mark')} from an earlier import")
+
     try:
-        if accepted_decisions:
+        if num_annotated:
+            write_decisions(root, [*annotated_decisions, *accepted_decisions])
+        elif accepted_decisions:
             append_decisions(root, accepted_decisions)
     except OSError as error:
         raise UserError(
@@ -73,6 +81,20 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
     for note in notes:
         say(note)
     return len(accepted_decisions)
+
+
+def _update_notes(decisions: Sequence[ReviewDecision], marked: Sequence[ReviewDecision]) -> list[ReviewDecision]:
+    """Return the decisions with the notes that their marks have now, and with the rules that these notes blame.
+
+    A mark without a note changes nothing, because its table may be the older one.
+
+    Args:
+        marked: The decisions that the marks would become.
+    """
+    changes_by_id = {
+        decision.id: {"text": decision.text, "rule": decision.rule} for decision in marked if decision.text
+    }
+    return [decision.model_copy(update=changes_by_id.get(decision.id)) for decision in decisions]
 
 
 def _make_decision(mark: ReviewMark, made_cuts: Mapping[str, ReviewDecision]) -> ReviewDecision:

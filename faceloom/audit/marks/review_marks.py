@@ -178,7 +178,8 @@ def _merge_marks(earlier: ReviewMark, mark: ReviewMark, root: Path) -> ReviewMar
 
     # Keep the earlier origin, so that a decision still counts as a decision when a table repeats it.
     rule = review.rule or earlier.review.rule
-    return replace(mark, review=replace(review, rule=rule), table=earlier.table)
+    note = review.note or earlier.review.note
+    return replace(mark, review=replace(review, rule=rule, note=note), table=earlier.table)
 
 
 def _read_source_rows(root: Path, sources: set[str], clip_ids: set[str], statistics: Iterable[str]) -> pa.Table:
@@ -243,9 +244,25 @@ class _MarkSubjects:
         stretches = self._table.select(["source_key", "t0_s", "t1_s"])
         stretches = stretches.append_column("clip_id", self.rows["clip_id"].take(self._row_indices))
         stretches = stretches.append_column("lane", pc.struct_field(self._stretches, "lane")).slice(num_rows)
-        return rows_of_reviews(self.rows, reviews) | {
+        return self._match_row_reviews(reviews) | {
             num_rows + index: review for index, review in match_stretch_reviews(stretches, reviews).items()
         }
+
+    def _match_row_reviews(self, reviews: Sequence[Review]) -> dict[int, Review]:
+        """Return the reviews of ledger rows by their subjects.
+
+        The row of a video's first sample has the times of the whole video, so it is also listed with those of the sample.
+        """
+        spans = self.rows.select(["clip_id", "source_key", "t0_s", "t1_s"]).to_pylist()
+        subjects = list(range(len(spans)))
+        for subject, stretch in enumerate(self._stretches[: len(spans)].to_pylist()):
+            if stretch and self._has_stretches[subject]:
+                sample_span = spans[subject] | {"t0_s": stretch["t0_s"], "t1_s": stretch["t1_s"]}
+                if sample_span != spans[subject]:
+                    spans.append(sample_span)
+                    subjects.append(subject)
+        reviews_by_index = rows_of_reviews(pa.Table.from_pylist(spans), reviews) if spans else {}
+        return {subjects[index]: review for index, review in reviews_by_index.items()}
 
     def find_best_match(self, place: FaceSpan, was_rejected: bool) -> int | None:
         """Return the subject that overlaps ``place`` the longest, or None if there is no match.

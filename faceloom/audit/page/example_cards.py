@@ -145,15 +145,12 @@ def _describe_example(example: Example, row: Row, stretch: Row, config: Curation
     the browser. An id alone would not do for that, because other footage may get the same id later.
     """
     span_s = [stretch["t0_s"], stretch["t1_s"]]
-    if example.stretch is None:
-        cells = [row["clip_id"], row["source_key"], row["t0_s"], row["t1_s"]]
-    else:
-        cells = [format_stretch_id(row["clip_id"], stretch["lane"]), row["source_key"], *span_s]
+    example_id = row["clip_id"] if example.stretch is None else format_stretch_id(row["clip_id"], stretch["lane"])
     return {
         "rule": example.rule,
         "clip": row["clip_id"],
         "span": span_s,
         "why": None if example.rule == NO_RULE else describe_stretch_outcome(stretch, config),
-        "cells": cells,
-        "mark": fingerprint(id=cells[0], span=span_s, outcome=stretch["outcome"], file=row.get("file_checksum"))[:16],
+        "cells": [example_id, row["source_key"], *span_s],
+        "mark": fingerprint(id=example_id, span=span_s, outcome=stretch["outcome"], file=row.get("file_checksum"))[:16],
     }

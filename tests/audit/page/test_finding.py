@@ -1,6 +1,7 @@
 """Finding a video on the page, and telling it from others, in a real browser of any width."""
 
 import pytest
+from playwright.sync_api import expect
 
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -34,6 +35,13 @@ def test_a_click_on_a_persons_video_sets_a_filter_that_can_be_seen_and_cleared(v
     assert (search.input_value(), page.locator(".finder button:visible").count()) == ("", 0)
 
 
+def test_the_link_to_a_video_does_not_list_those_whose_names_contain_its_name(visit, tmp_path):
+    page = opened(visit, cast(tmp_path / "set", scene("a.mp4", Role("p0")), scene("data.mp4", Role("p1"))))
+    page.locator(".people .where").get_by_role("button", name="a.mp4", exact=True).click()
+    visit.wait_for("document.querySelector('.finder [role=status]').textContent.includes('filtered')")
+    assert page.locator(".timeline .source").all_inner_texts() == ["a.mp4"]
+
+
 def test_files_of_one_name_are_labelled_with_as_many_folders_as_tell_them_apart(visit, dataset):
     page = opened(visit, dataset)
     labels = ["day1/take.mp4", "day2/take.mp4", LONG_NAME]
@@ -44,7 +52,8 @@ def test_files_of_one_name_are_labelled_with_as_many_folders_as_tell_them_apart(
 def test_a_failed_videos_timeline_says_what_is_wrong(visit, dataset):
     page = opened(visit, dataset)
     page.locator(".timeline", has_text="broken_").locator(".track").click()
-    assert page.locator(".viewer .reason").inner_text() == f"broken_{LONG_NAME}: {MESSAGE}"
+    assert page.locator(".viewer .reason").inner_text() == f"This file: {MESSAGE}"
+    assert page.locator(".viewer .source").inner_text() == f"broken_{LONG_NAME}"
     assert "TruncatedVideoError" in page.locator(".viewer h3").inner_text()
 
 
@@ -57,6 +66,7 @@ def test_on_a_phone_long_names_squeeze_no_timeline(browser, dataset):
         assert page.evaluate("document.documentElement.scrollWidth") == 360
         page.locator(".timeline", has_text="broken_").locator(".track").click()
         assert page.locator(".viewer").bounding_box()["height"] < 740 / 3
+        expect(page.locator(".viewer .reason")).to_be_in_viewport(ratio=1)
 
 
 def test_on_a_phone_the_failures_fit_on_the_screen(browser, dataset):

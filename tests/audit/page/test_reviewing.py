@@ -8,13 +8,14 @@ from dataclasses import replace
 import av
 import numpy as np
 import pytest
+from playwright.sync_api import expect
 
 from faceloom.audit.calibrate import calibrate
 from faceloom.audit.marks.marks import import_marks
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions, read_decisions
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from tests import videos
 from tests.audit.page.absent_models import without_models
@@ -134,6 +135,38 @@ def test_a_note_without_a_verdict_is_saved_and_the_page_asks_for_one(visit, tmp_
     assert saved_marks(save(visit, tmp_path)) == [("", "not sure")]
     mark(visit, 1, "wrong")
     assert visit.page.locator(".example .hint:visible").count() == 0
+
+
+def test_a_note_that_is_added_after_the_first_import_reaches_the_decision(visit, tmp_path):
+    root, said = tmp_path / "dataset", []
+    visit.open(build(tmp_path))
+    mark(visit, 0, "wrong")
+    without_note = save(visit, tmp_path).rename(tmp_path / "first.csv")
+    assert import_marks(root, [without_note]) == 1
+    (first,) = read_decisions(root)
+    append_decisions(root, [undo := ReviewDecision(action="undo", undoes=first.id)])
+
+    note_field(visit, 0).fill("yaw: in profile")
+    for table in (save(visit, tmp_path), without_note):
+        assert import_marks(root, [table], said.append) == 0
+        assert read_decisions(root) == [first.model_copy(update={"text": "yaw: in profile", "rule": "yaw"}), undo]
+    assert said == ["updated the note of 1 mark from an earlier import"]
+
+
+def test_the_table_is_saved_from_the_last_example_and_has_the_times_of_a_first_sample(visit, tmp_path):
+    visit.page.set_viewport_size({"width": 360, "height": 600})
+    visit.open(build(tmp_path, [(0, 1, 4, "kept"), *TOLD[1:]]))
+    visit.page.locator(".example", has_text="0:01.0 to 0:04.0").get_by_role("button", name="wrong").click()
+    note_field(visit, -1).focus()
+    expect(visit.page.get_by_text("Save reviews")).to_be_in_viewport(ratio=1)
+    table = save(visit, tmp_path)
+    (row,) = csv.DictReader(table.read_text("utf-8-sig").splitlines())
+    assert (row["clip_id"], row["start"], row["end"]) == (TALK.clip_id, "1", "4")
+
+    # These times find the sample if a spreadsheet has taken its id for a number.
+    table.write_text(table.read_text("utf-8").replace(TALK.clip_id, "1.2E+15"), "utf-8")
+    import_marks(tmp_path / "dataset", [table])
+    assert dropped(tmp_path / "dataset") == {TALK.clip_id}
 
 
 def test_a_browser_that_stores_nothing_says_so_and_still_saves_the_table(visit, tmp_path):

@@ -51,9 +51,9 @@ class Reviews {
     this.element = h("div", { class: "reviews" },
       h("p", {}, "Mark each example as right or wrong, depending on whether it was correctly kept or rejected. If a kept sample should have been rejected, start the note with the name of the filter that should have caught it, such as ", h("code", {}, "yaw: in profile"), ". Your marks stay in this browser until you clear them."),
       h("p", { class: "keys" }, "Keys for the selected example: ", h("kbd", {}, "R"), " right, ", h("kbd", {}, "W"), " wrong, ", h("kbd", {}, "N"), " note, ", h("kbd", {}, "←"), " ", h("kbd", {}, "→"), " previous and next."),
-      h("p", { class: "saving" }, this.count, this.save, this.clear,
-        h("span", { class: "next" }, "Then: ", h("code", {}, `faceloom calibrate ${contents.command} --labels ${file}`)),
-        contents.review ? h("span", { class: "next" }, "To drop the bad samples: ", h("code", {}, `${contents.review} --marks ${file}`)) : null));
+      h("p", { class: "next" }, "After saving, run: ", h("code", {}, `faceloom calibrate ${contents.command} --labels ${file}`)),
+      contents.review ? h("p", { class: "next" }, "To drop the bad samples: ", h("code", {}, `${contents.review} --marks ${file}`)) : null,
+      h("p", { class: "saving" }, this.count, this.save, this.clear));
     window.addEventListener("storage", () => this.#update());
     this.#update();
   }

@@ -40,7 +40,7 @@ class Timelines {
     return this.show(0);
   }
 
-  // Shows the sources whose name contains `text`, and only where `cause` applies if there is one.
+  // Shows the source with the name `text`, or else those whose name contains it, and only where `cause` applies if there is one.
   find(text, cause = null) {
     this.search.value = text;
     return this.choose(cause);
@@ -55,7 +55,9 @@ class Timelines {
   // Shows a page of the sources that match. They are listed by lost seconds, and with a cause by its seconds.
   async show(page) {
     const turn = ++this.turn, { cause } = this, at = this.causes.indexOf(cause), text = this.search.value.trim().toLowerCase();
-    const found = this.sources.filter(({ key, seconds }) => (!cause || seconds.has(at)) && key.toLowerCase().includes(text));
+    const named = this.sources.filter(({ key }) => key === this.search.value.trim());
+    const matching = named.length ? named : this.sources.filter(({ key }) => key.toLowerCase().includes(text));
+    const found = matching.filter(({ seconds }) => !cause || seconds.has(at));
     if (cause) found.sort((a, b) => b.seconds.get(at) - a.seconds.get(at));
     const first = page * SOURCES_A_PAGE, sources = found.slice(first, first + SOURCES_A_PAGE);
     const drawn = await Promise.all(sources.map(({ number }) => this.#drawn(number)));
@@ -95,15 +97,15 @@ class Timelines {
         h("code", {}, `faceloom audit ${this.time.dataset} --frames-of ${stretch.clip} --out frames.html`));
     }
     const person = stretch.person === undefined && lane !== null && (face || stretch.located) && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
-    // The message of a failure continues the name of its video, as in "a.mp4: is truncated".
-    const name = h("bdi", { class: "source" }, timeline.source.key), isFailure = cause.outcome === "failed" && stretch.why !== cause.label;
+    // The message of a failure needs a subject, as in "is truncated". The video's name might push it out of view.
+    const subject = cause.outcome === "failed" ? "This file: " : null;
     this.viewer.replaceChildren(h("div", { class: "screen" }, frame), h("figcaption", {},
       h("h3", {}, swatch(cause), cause.label, " ", cause.because ? h("code", {}, cause.because) : null),
-      stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, isFailure ? [name, ": "] : null, stretch.why) : null,
+      stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, subject, stretch.why) : null,
       h("p", { class: "when" }, t1 > t0 ? `${clock(t0)} to ${clock(t1)} · ${amount(t1 - t0)}${person}` : "length unknown"),
       stretch.person ? h("p", { class: "who" }, stretch.person.name === null ? "person" : h("bdi", {}, stretch.person.name), " ", h("code", {}, stretch.person.id)) : null,
       stretch.estimated ? h("p", { class: "unit" }, "The position of this sample in the video was not recorded, so it is estimated.") : null,
-      isFailure ? null : h("p", { class: "unit" }, name),
+      h("p", { class: "unit" }, h("bdi", { class: "source" }, timeline.source.key)),
       h("p", { class: "unit" }, stretch.sample ? "sample " : "video id ", h("code", {}, stretch.sample ?? stretch.clip))));
   }
 }
