@@ -18,6 +18,7 @@ from faceloom.host.messages.commands import find_free_name, format_command
 from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.terminal import printable
 from faceloom.runtime.jobs.state import JobStatus
+from faceloom.shards.side_tables.derivative_kinds import VALIDATION_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, read_bytes
 from faceloom.training.checkpoint_files import (
@@ -80,7 +81,7 @@ def read_status(run: Path) -> dict[str, Any]:
         "held_out": record.get("held_out"),
         SPLIT_KEY: record.get(SPLIT_KEY),
         "validation": latest_reports.get("held_out"),
-        "videos": next(map(str, _list_step_folders(run / "validation")), None),
+        "videos": next(map(str, _list_step_folders(run / VALIDATION_FOLDER)), None),
         "warnings": read_warnings(run),
         LAUNCHER_KEY: asdict(launcher) | {"recorded": LAUNCHER_KEY in record},
         "next": suggest_export(checkpoint.path, "lora" in record["config"])

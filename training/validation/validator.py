@@ -21,6 +21,7 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from faceloom.errors import UserError
+from faceloom.shards.side_tables.derivative_kinds import VALIDATION_FOLDER
 from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder
@@ -254,7 +255,7 @@ class Validation:
         # Each pair is the sample that supplies the portrait, and the sample that supplies the motion.
         pairs = [(sample_index, sample_index) for sample_index in range(min(self._config.videos, len(self._held_out)))]
         pairs += [] if other_person_index is None else [(0, other_person_index)]
-        folder = self._out / "validation" / f"step-{step:08d}"
+        folder = self._out / VALIDATION_FOLDER / f"step-{step:08d}"
         codec = None
         with _evaluating(model):
             for pair_index, is_own_sample in self._iter_rank_samples(len(pairs)):
