@@ -30,6 +30,7 @@ _NEW_FORMATS = {
     "46e7f854": ["make_lineage.py"],
     "01ec0c92": ["make_jobs.py"],
     "dd856615": ["make_extended.py"],
+    "552ddc54": ["make_takes.py"],
 }
 # As quick and as small as can be. A block has one clip.
 _SETTINGS = (
