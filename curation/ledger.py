@@ -22,7 +22,7 @@ from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_ledger_files
 from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, block_name, ledger_path
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
+from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, TRIED_TRIMS_COLUMN, TRIM_COLUMN
 from faceloom.shards.side_tables.signatures import Signature
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import block_tables, file_names, write_table
@@ -56,8 +56,8 @@ SCHEMA = pa.schema(
         pa.field("decoder", pa.string()),
         pa.field("audio_unused", pa.string()),
         pa.field("file_checksum", pa.string()),
-        pa.field(CUT_COLUMN, pa.string()),
-        pa.field(TRIED_CUTS_COLUMN, pa.string()),
+        pa.field(TRIM_COLUMN, pa.string()),
+        pa.field(TRIED_TRIMS_COLUMN, pa.string()),
         pa.field("shard_sample", pa.int32()),
         *statistic_fields(STATISTICS.values()),
         pa.field("leap_marks", pa.list_(pa.float64())),
@@ -70,8 +70,8 @@ SCHEMA = pa.schema(
 """The standard columns of the ledger. Added measures append their own.
 
 ``rule``, ``value`` and ``threshold`` describe a rejection. ``stage``, ``error`` and ``message`` describe a failure: its
-step, the class of its exception and its text. ``review_cut`` has the id of the reviewer's cut that made a sample, and
-``review_cuts_tried`` is :attr:`Decision.tried_cuts` as JSON. For the others, see :class:`Decision` and
+step, the class of its exception and its text. ``review_cut`` has the id of the reviewer's trim that made a sample, and
+``review_cuts_tried`` is :attr:`Decision.tried_trims` as JSON. For the others, see :class:`Decision` and
 :func:`make_ledger_row`.
 """
 _FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
@@ -145,8 +145,8 @@ class Decision:
     """Why the entry's separate audio file was not read. Only the decision on the manifest entry has this."""
     file_checksum: str | None = None
     """The checksum of the source files, or None if the video could not be fetched or changed while it was processed."""
-    tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
-    """For each cut that a reviewer asked for, why it was refused, or None. Only the decision on the manifest entry has this.
+    tried_trims: Mapping[str, str | None] = field(default_factory=dict)
+    """For each trim that a reviewer asked for, why it was refused, or None. Only the decision on the manifest entry has this.
     """
     installation: str | None = None
     """The id of the software installation, if the entry failed with an error that suggests a bug. A later run compares
@@ -154,7 +154,7 @@ class Decision:
     """
     copied_from: CopyOrigin | None = None
     """The original of a sample that was copied instead of being made again. Samples of former algorithms are copied
-    when their entry is processed again to apply a reviewer's cut, see
+    when their entry is processed again to apply a reviewer's trim, see
     :mod:`faceloom.curation.pipeline.migrations.carried_samples`.
     """
 
@@ -179,7 +179,7 @@ def make_ledger_row(decision: Decision, shard_sample: int | None) -> dict[str, A
         "decoder": decision.decoder,
         "audio_unused": decision.audio_unused,
         "file_checksum": decision.file_checksum,
-        TRIED_CUTS_COLUMN: json.dumps(decision.tried_cuts) if decision.tried_cuts else None,
+        TRIED_TRIMS_COLUMN: json.dumps(decision.tried_trims) if decision.tried_trims else None,
         "shard_sample": shard_sample,
         **decision.statistics,
         "leap_marks": None,  # Read by ``character/migrations.py``, and never filled.

@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any
 
 from faceloom.curation.blame import BAD_FILE_ERROR_NAMES, is_defect
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.execution.block_writer import BlockCaptioning, WrittenBlock, write_block, write_block_files
 from faceloom.curation.execution.measure_pool import create_measure_pool_spec
 from faceloom.curation.execution.seal import seal_dataset
 from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker
+from faceloom.curation.extraction.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.ledger import Decision, find_committed_blocks
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import list_files, remote_source
@@ -62,8 +62,8 @@ from faceloom.runtime.scheduler.scheduler import BlockScheduler
 from faceloom.runtime.workload import is_written_by_driver
 from faceloom.shards.catalogue.tables import remove_volumes
 from faceloom.shards.dataset import (
+    EARLY_CLIPS_FOLDER,
     LEDGER_FOLDER,
-    PRECUT_FOLDER,
     RECORD_NAME,
     SHARD_FOLDER,
     TELEMETRY_FOLDER,
@@ -79,7 +79,7 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_folder, remove_temporaries
 
 if TYPE_CHECKING:
-    from faceloom.curation.execution.precutting import PrecutHook
+    from faceloom.curation.execution.early_extraction import EarlyExtractionHook
 
 _MAX_WINDOWS_WITHOUT_STREAM = 16
 """The largest ``window.most`` for which a face worker returns one Ray object per possible sample, and not a stream."""
@@ -93,7 +93,7 @@ class Runner:
         report: Receives the progress during the run.
         earlier: An earlier build whose analysis and encoded samples are reused.
         captioning: How to caption the samples while their block is written.
-        precutter: Cuts the clips of an export while their frames are still in memory.
+        precutter: Extracts the clips of an export while their frames are still in memory.
     """
 
     _writes_here = False
@@ -106,11 +106,11 @@ class Runner:
         report: Callable[[Progress], None],
         earlier: ReusableAnalysis | None = None,
         captioning: BlockCaptioning | None = None,
-        precutter: "PrecutHook | None" = None,
+        precutter: "EarlyExtractionHook | None" = None,
     ) -> None:
         self.plan = plan
         self.reused = ReuseTally()
-        self._precutter = precutter
+        self._early_extractor = precutter
         self.earlier = earlier and earlier.for_build((plan.later_run or plan.record).fingerprints)
         self._sizes = sizes
         self.watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
@@ -163,7 +163,7 @@ class Runner:
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_blocks(plan.out)))
         if plan.later_run and not (plan.earlier_record and plan.earlier_record.runs):
-            remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms cut these clips for the export.
+            remove_folder(plan.out / EARLY_CLIPS_FOLDER)  # Former algorithms extracted these clips for the export.
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
         if plan.earlier_record and plan.earlier_record.manifest.blocks > plan.record.manifest.blocks:
             from faceloom.shards.repair.cleanup import remove_unfinished_blocks
@@ -234,7 +234,7 @@ class Runner:
         is_reusing = self.earlier is not None
         num_pools = 1 + needs_flow_pool(config)
 
-        precutter_ref = self._precutter and executor.put(self._precutter)
+        early_extractor_ref = self._early_extractor and executor.put(self._early_extractor)
 
         # Without a flow pool, a face worker gets a function that creates its own `FlowWork`.
         finisher_ref = (
@@ -249,7 +249,7 @@ class Runner:
                 config_ref,
                 earlier_ref,
                 mailbox,
-                precutter_ref,
+                early_extractor_ref,
                 finisher_ref,
             )
 

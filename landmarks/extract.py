@@ -107,7 +107,7 @@ def faces_of(frame: NDArray[np.uint8], landmarker: Landmarker) -> list[Face]:
         if distinct_faces:
             break
         candidates = [face for region in regions for face in landmarker.faces(frame, region)]
-        # Tiles produce false detections and cut real faces in two, so a face counts only if a search around it finds it
+        # Tiles produce false detections and split real faces in two, so a face counts only if a search around it finds it
         # again.
         confirmed_faces = [landmarker.follow(frame, face.box) for face in candidates]
 

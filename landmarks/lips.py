@@ -146,7 +146,7 @@ class LipCorrector:
         points_px = points * self._size
         to_frame, gap = locate_mouth(points_px)
         if _MIN_GAP < gap < _MAX_GAP:
-            outputs = self._model(normalise_mouths(cut_mouth(frame, to_frame)))[0].ravel()
+            outputs = self._model(normalise_mouths(crop_mouth(frame, to_frame)))[0].ravel()
             closed_logit = np.logaddexp.reduce(outputs[:_NUM_CLOSED_GAPS])
             closed_logit -= np.logaddexp.reduce(outputs[_NUM_CLOSED_GAPS:-1])
             shift = outputs[-1]
@@ -262,7 +262,7 @@ def locate_mouth(points_px: np.ndarray) -> tuple[np.ndarray, float]:
     return np.column_stack([axes, origin]), float((lower - upper) @ down / unit_px)
 
 
-def cut_mouth(frame: np.ndarray, to_frame: np.ndarray) -> np.ndarray:
+def crop_mouth(frame: np.ndarray, to_frame: np.ndarray) -> np.ndarray:
     """Return the pixels of the model's input, uint8 RGB ``[48, 24, 3]``, for the affine map of :func:`locate_mouth`."""
     # Sample a large mouth densely and then average, because skipping pixels could miss the seam.
     factors = [min(max(math.ceil(step_px), 1), _MAX_OVERSAMPLING) for step_px in np.hypot(*to_frame[:, :2])]
@@ -278,7 +278,7 @@ def cut_mouth(frame: np.ndarray, to_frame: np.ndarray) -> np.ndarray:
 
 
 def normalise_mouths(mouths: np.ndarray) -> np.ndarray:
-    """Return results of :func:`cut_mouth` ``[..., 48, 24, 3]`` as float32, each without its mean and at unit contrast."""
+    """Return results of :func:`crop_mouth` ``[..., 48, 24, 3]`` as float32, each without its mean and at unit contrast."""
     # With the colours first, NumPy reduces along contiguous memory, which is several times faster.
     planes = np.ascontiguousarray(np.moveaxis(mouths, -1, -3), np.float32)
     planes -= planes.mean(axis=(-2, -1), keepdims=True)

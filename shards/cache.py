@@ -98,7 +98,7 @@ class ShardCache(NodeCache):
     def read_cached_range(self, sha256: str, start: int, nbytes: int) -> bytes:
         """Read bytes that :meth:`cache_range` may have stored.
 
-        A range that was never stored comes back as zeros or cut short, so the caller must check the result.
+        A range that was never stored comes back as zeros or truncated, so the caller must check the result.
         """
         try:
             with (self.folder / (sha256 + RANGES_SUFFIX)).open("rb", buffering=0) as copy:

@@ -37,8 +37,8 @@ LEDGER_FOLDER = "ledger"
 TELEMETRY_FOLDER = "telemetry"
 LENGTHS_NAME = "lengths.npy"
 """The lengths of the manifest entries that were used to plan the curation run."""
-PRECUT_FOLDER = "clips-in-progress"
-"""Holds export clips that were cut during curation, until the export moves them into place."""
+EARLY_CLIPS_FOLDER = "clips-in-progress"
+"""Holds export clips that were extracted during curation, until the export moves them into place."""
 TRIAL_FOLDER = "trial"
 """A nested dataset of a few videos, from which the cost of a run is estimated. It is deleted afterwards."""
 
@@ -158,7 +158,7 @@ class Revision(Record):
     parts: tuple[int, ...] = ()
     """The blocks that contain the replaced rows."""
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
-    """Whether only the reviewers' cuts have changed, and not the footage."""
+    """Whether only the reviewers' trims have changed, and not the footage."""
 
     def without_rows(self, rows: set[str]) -> "Revision":
         """Return this revision with the ids in ``rows`` removed from ``replaced``."""

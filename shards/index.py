@@ -209,7 +209,7 @@ def read_field(tar: AnyPath, entry: Entry) -> bytes:
     """Read the bytes of one field with a single positioned read, and check them against their crc32c.
 
     Raises:
-        DamageError: If the tar is missing, or the bytes are cut short or altered. The message names the tar and the
+        DamageError: If the tar is missing, or the bytes are truncated or altered. The message names the tar and the
             member.
     """
     return read_fields(location(tar), [entry])[entry.field]
@@ -219,7 +219,7 @@ def read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
     """Read several fields of one sample with a single positioned read, and return their checked bytes by field name.
 
     Raises:
-        DamageError: If the tar is missing, or a field is cut short or altered.
+        DamageError: If the tar is missing, or a field is truncated or altered.
     """
     start = min(entry.offset for entry in entries)
     stop = max(entry.offset + entry.nbytes for entry in entries)

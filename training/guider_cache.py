@@ -23,7 +23,7 @@ class GuiderCache:
 
     It runs inside the model's forward pass, so FSDP makes the same collective calls whatever a rank has cached.
     Drawings are identified by a hash of their pixels. A sample id would not distinguish a sample whose frames were
-    reordered, or another cut of it in a second dataset. A full cache evicts nothing, because an epoch would push out
+    reordered, or a rebuild of it in a second dataset. A full cache evicts nothing, because an epoch would push out
     each sample before it is needed again.
 
     Args:

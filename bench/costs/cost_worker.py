@@ -22,7 +22,7 @@ from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import render_window
-from faceloom.curation.cutting.finish import FlowTools, finish
+from faceloom.curation.extraction.finish import FlowTools, finish
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import VideoPipeline
 from faceloom.shards.video import decode_video
@@ -59,7 +59,7 @@ def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | Non
         verdict = selection.rejected.rule if selection.rejected else "kept"
         return {"cpu_s": clock.cpu_s, "verdict": verdict, "samples": len(selection.chosen)}
     chosen, clock = selection.chosen[0], StepClock()
-    draft = pipeline.cut(chosen, clock)
+    draft = pipeline.extract(chosen, clock)
     finish(draft, flow_tools(dtype), config, {}, clock)
     face_track, window = chosen.face_track, chosen.window
     shown = pipeline.get_reader(face_track.segment.probed).frames(

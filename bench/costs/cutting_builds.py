@@ -27,7 +27,7 @@ from faceloom.shards.schema import HEIGHT, decode_field
 
 WORKERS, EXPORT, RAY, DRIVER = "face and flow workers", "export workers", "Ray", "the command and its helpers"
 START = "the start of workers"
-_TITLES = {"ClipCutter": EXPORT, "FaceWork": WORKERS, "FlowWork": WORKERS, "ray::": RAY, "/ray/": RAY}
+_TITLES = {"ClipExtractor": EXPORT, "FaceWork": WORKERS, "FlowWork": WORKERS, "ray::": RAY, "/ray/": RAY}
 """Ray names a worker's process after its class and the method that it runs, and the local executor after its class."""
 _SPENT = "cpu_s.json"
 _EVERY_S = 0.2

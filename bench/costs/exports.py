@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.runtime.pools.memory_limit import resident_mib
@@ -26,10 +26,10 @@ def measure(dataset: Path, trainer: str, size: str) -> str:
     with tempfile.TemporaryDirectory() as out:
         plan = prepare(dataset, Path(out), trainer, ExportOptions(size=size))
         how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
-        cutter = ClipCutter(str(dataset), out, *how)
+        extractor = ClipExtractor(str(dataset), out, *how)
         clip = next(clip for _, clips in plan.blocks_left() for clip in clips)
         loaded, began = resident_mib(), time.process_time()
-        cut, _ = cutter.cut(clip)
+        cut, _ = extractor.extract(clip)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return (
         f"{trainer}: {cut.failure or cut.exclusion_reason or cut.size}, {plan.record.frames} frames, "

@@ -40,8 +40,8 @@ from faceloom import config
 from faceloom.curation import run
 from faceloom.curation.blame import BAD_FILE_ERROR_NAMES
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FlowWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 

@@ -19,8 +19,8 @@ from bench.filtering.filter_cases import FPS, Composite, composites
 from bench.filtering.filter_labels import Result, Sample
 from faceloom import curation, landmarks
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Outcome, Rejected
 from faceloom.landmarks.landmarker import landmark_box

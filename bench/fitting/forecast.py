@@ -28,7 +28,7 @@ from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.builder.forecast.work import estimate_feature_bytes
 from faceloom.captions.prompts.fallback import make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.curation.cutting.finish import sample_flow
+from faceloom.curation.extraction.finish import sample_flow
 from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.flow.estimator import FlowEstimator
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS

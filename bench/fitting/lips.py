@@ -46,7 +46,7 @@ _SHIFT_WEIGHT = 25
 
 
 class Examples(NamedTuple):
-    """N results of :func:`faceloom.landmarks.lips.cut_mouth`, each with the true gap and the true shift of its middle."""
+    """N results of :func:`faceloom.landmarks.lips.crop_mouth`, each with the true gap and the true shift of its middle."""
 
     mouths: np.ndarray
     gaps: np.ndarray
@@ -177,7 +177,7 @@ def _film_example(
     width_px = 2 * half_width * lips.MOUTH_WIDTHS * random.normal(1, 0.06)
     axes = np.array([[width_px / lips.INPUT_COLUMNS, 0], [random.normal(0, 0.06), unit_px / lips.ROWS_PER_UNIT]])
     origin = centre - axes @ [lips.INPUT_COLUMNS / 2, lips.INPUT_ROWS / 2]
-    mouth = lips.cut_mouth(frame, view @ np.vstack([np.column_stack([axes, origin]), [0, 0, 1]]))
+    mouth = lips.crop_mouth(frame, view @ np.vstack([np.column_stack([axes, origin]), [0, 0, 1]]))
     return mouth, (middles[1] - middles[0]) / unit_px, (middles.mean() - centre[1]) / unit_px
 
 

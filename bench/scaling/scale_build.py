@@ -121,7 +121,9 @@ def _start_nodes(count: int) -> Iterator[str]:
 def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
     run.write_block = SimpleNamespace(remote=lambda *arguments: arguments)
     jobs = ((clips, runner.write(block, [], [])) for block, clips in runner.plan.blocks())
-    for written in map_tasks(partial(decide_block, worker, runner._precutter), jobs, "block", runner.plan.blocks_left):
+    for written in map_tasks(
+        partial(decide_block, worker, runner._early_extractor), jobs, "block", runner.plan.blocks_left
+    ):
         runner.committed(written.shard.part, written)
 
 

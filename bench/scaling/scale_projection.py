@@ -72,7 +72,7 @@ def _project_time(request: BuildRequest, hours: int, nodes: int) -> Generator[st
         work = add_export_work(work, BuildExport(request, config).clips, MEASURED_COSTS)
     fetched = footage.seconds * PIXELS_PER_S_720P * overhead.SOURCE_BYTES_PER_PIXEL
     counts = files, files, files, work.samples, overhead.estimate_num_blocks(hours, tokens=not request.target)
-    more = {"remote_out": True, "prompts_s": work.closing_s, "clips": work.clips, "is_precut": True}
+    more = {"remote_out": True, "prompts_s": work.closing_s, "clips": work.clips, "is_extracted_early": True}
     load = overhead.RunSize(*counts, work.dataset_bytes, work.export_bytes, fetched, **more).with_stills(request.stills)
     besides = overhead.estimate_overhead(load, nodes, hardware.total("CPU"))
     alone, whole = (

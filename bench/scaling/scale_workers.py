@@ -18,13 +18,13 @@ import pyarrow as pa
 
 from bench.filtering.copies import _LOOKS, _make_up
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.block_writer import WrittenBlock, write_block
 from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports.clips.precuts import Precut
-from faceloom.exports.clips.precutter import Precutter
+from faceloom.exports.clips.early_clips import EarlyClip
+from faceloom.exports.clips.early_extractor import EarlyExtractor
 from faceloom.shards.schema import FIELDS, decode_field, encode_field
 from faceloom.shards.side_tables.signatures import MOTIONS, Signature
 from faceloom.stills.runner import _run_task, _StillsSearch
@@ -79,7 +79,7 @@ class StandIn:
 
     def __init__(self, *arguments: object) -> None:
         self._group = -1
-        self.precutter = next((each for each in arguments if isinstance(each, Precutter)), None)
+        self.early_extractor = next((each for each in arguments if isinstance(each, EarlyExtractor)), None)
 
     def allowance_s(self, _clip: Clip) -> float:
         """No clip takes longer."""
@@ -103,9 +103,9 @@ class StandIn:
         checksum = f"{number}:0" if is_whole else old[0].file_checksum
         for sample, (before, now) in zip(self.template.samples, ids.items(), strict=True):
             meta = sample["meta.json"].replace(before.encode(), now.encode())
-            if self.precutter is not None:
-                precut = Precut(_FILES["video.mp4"], 2 * now, self.precutter.lengths[-1])
-                self.precutter.store(Draft({}, json.loads(meta), precut=precut.to_bytes()), checksum)
+            if self.early_extractor is not None:
+                early_clip = EarlyClip(_FILES["video.mp4"], 2 * now, self.early_extractor.lengths[-1])
+                self.early_extractor.store(Draft({}, json.loads(meta), early_clip=early_clip.to_bytes()), checksum)
             yield _ShortSample(sample | {"meta.json": meta})
         own = {
             "embeddings": {"embedding": embeddings, "face_height_px": [200.0] * 2},
@@ -150,11 +150,11 @@ class StandIn:
 
 
 def decide_block(
-    worker: type[StandIn], precutter: Precutter | None, job: tuple[list[Clip], tuple[Any, ...]]
+    worker: type[StandIn], early_extractor: EarlyExtractor | None, job: tuple[list[Clip], tuple[Any, ...]]
 ) -> WrittenBlock:
     """Decide the clips of a block in one task, and give them to the real writer with its other arguments."""
     (clips, (root, block, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
-    work.precutter = precutter
+    work.early_extractor = early_extractor
     for clip in clips:
         *drafts, analysis, (first, *further) = work.decide_as_stream(clip)
         decisions += [replace(first, analysis=analysis), *further]
@@ -178,7 +178,7 @@ def search_without_pixels(*arguments: Any) -> Any:
         row |= {"look": look, "crop": [0, 0, 512, 512], "width": 512, "height": 512}
         return _FILES["face.jpg"]
 
-    with patch.object(_StillsSearch, "_cut", cut), patch(f"{_StillsSearch.__module__}._load_checker", str):
+    with patch.object(_StillsSearch, "_extract", cut), patch(f"{_StillsSearch.__module__}._load_checker", str):
         return _run_task(*arguments)
 
 

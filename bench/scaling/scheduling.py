@@ -29,8 +29,8 @@ from rich.table import Table
 
 from faceloom.curation import run
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, record_batches, write_batches
 from faceloom.curation.preflight import pool_sizes, prepare

@@ -35,7 +35,7 @@ def apportion_seconds(
     shares_us = np.zeros(len(group))
     is_unclaimed = np.ones(len(lengths), bool)
 
-    # The ends of all spans cut the axis into intervals. Each tier of priority shares out those that are still
+    # The ends of all spans split the axis into intervals. Each tier of priority shares out those that are still
     # unclaimed.
     for is_in_tier in (
         (has_priority, ~has_priority)

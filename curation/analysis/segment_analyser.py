@@ -190,7 +190,7 @@ class SegmentAnalyser:
     def force_tracking(self, face_track: AnalysedFaceTrack) -> list[AnalysedFaceTrack]:
         """Analyse the shots that overlap ``face_track`` again, and track its person as if no rule had ended the face track.
 
-        This serves a reviewer who cuts a sample by hand from rejected footage.
+        This serves a reviewer who trims a sample by hand from rejected footage.
 
         Returns:
             The person's face tracks or, if ``face_track`` belongs to nobody, all face tracks of those shots, not yet

@@ -50,11 +50,11 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.regions import is_inside
 from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.motion.geometry import POSE_TAGS
-from faceloom.curation.overlays.cut_captions import find_cut_captions
 from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.curation.overlays.overlay_search import choose_search_frames
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.own_picture import find_camera_region
+from faceloom.curation.overlays.partial_captions import find_partial_captions
 from faceloom.curation.overlays.walls import find_panel_before_wall
 from faceloom.curation.planning.model_files import silhouette_weights
 from faceloom.curation.quality.mishaps import choose_looks, find_conversion_errors
@@ -403,7 +403,7 @@ class SegmentReader:
         # A caption that crosses the panel's edge may be only doubtful inside it. A search of the whole frame settles
         # that.
         sure, doubtful = search(panel)
-        return ShotOverlays(sure + find_cut_captions(doubtful, panel, lambda: search(None).sure), doubtful)
+        return ShotOverlays(sure + find_partial_captions(doubtful, panel, lambda: search(None).sure), doubtful)
 
     def track_face(
         self,

@@ -1,4 +1,4 @@
-"""Load the models of a *face worker*, the process that analyses videos and cuts samples from them.
+"""Load the models of a *face worker*, the process that analyses videos and extracts samples from them.
 
 Measures that need a GPU may run in the *measure pool*, a separate group of workers that the face workers call.
 """

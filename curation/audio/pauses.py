@@ -113,17 +113,19 @@ class SpeechActivity:
     def split_into_chunks(self) -> np.ndarray:
         """Return non-overlapping spans of less than 30 s that contain all speech.
 
-        Continuous speech is cut in the longest pause within the second half of a chunk.
+        Continuous speech is split in the longest pause within the second half of a chunk.
         """
         chunks: list[tuple[float, float]] = []
         for start, end in _merge_close_spans(self.runs, _LONG_PAUSE_S):
-            cuts = [max(0.0, start - _CHUNK_MARGIN_S)]
-            while end - cuts[-1] > _MAX_CHUNK_S:
+            boundaries = [max(0.0, start - _CHUNK_MARGIN_S)]
+            while end - boundaries[-1] > _MAX_CHUNK_S:
                 # The last chunk must be long enough for its language to be detected reliably.
-                cuts.append(
-                    self._cut(cuts[-1] + _MAX_CHUNK_S / 2, min(cuts[-1] + _MAX_CHUNK_S, end - _MAX_CHUNK_S / 4))
+                boundaries.append(
+                    self._find_boundary(
+                        boundaries[-1] + _MAX_CHUNK_S / 2, min(boundaries[-1] + _MAX_CHUNK_S, end - _MAX_CHUNK_S / 4)
+                    )
                 )
-            chunks += pairwise([*cuts, min(end + _CHUNK_MARGIN_S, len(self.level_db) * _TICK_S)])
+            chunks += pairwise([*boundaries, min(end + _CHUNK_MARGIN_S, len(self.level_db) * _TICK_S)])
         return np.array(chunks).reshape(-1, 2)
 
     def get_runs_between(self, start_s: float, end_s: float) -> np.ndarray:
@@ -131,7 +133,7 @@ class SpeechActivity:
         runs = self.runs.clip(start_s, end_s)
         return np.asarray(runs[runs[:, 1] > runs[:, 0]])
 
-    def _cut(self, earliest_s: float, latest_s: float) -> float:
+    def _find_boundary(self, earliest_s: float, latest_s: float) -> float:
         """Return the middle of the longest pause between two times, or of the quietest 80 ms if there is no pause."""
         pauses = np.stack([self.runs[:-1, 1], self.runs[1:, 0]], axis=1).clip(earliest_s, latest_s)
         if len(pauses) and np.diff(pauses).max() > 0:

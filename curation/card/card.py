@@ -180,7 +180,7 @@ def write_unless_edited(
         old_content = read_bytes(path) if path.exists() else b""
         new_content = append_hash(text.encode())
 
-        # The hash line has a fixed length. The file is unedited if cutting that line off and computing it again gives
+        # The hash line has a fixed length. The file is unedited if removing that line and computing it again gives
         # the same bytes.
         if old_content and old_content != append_hash(old_content[: -len(append_hash(b""))]):
             logger.warning("%s contains your own text, so it was not updated; %s", path, remedy)

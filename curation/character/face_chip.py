@@ -55,7 +55,7 @@ def extract_face_chip(image: np.ndarray, points_px: np.ndarray) -> np.ndarray | 
     extent_px = abs(similarity) * CHIP_SIDE - 1  # from the chip's first pixel to its last, in image px
     rotation = similarity / abs(similarity)
 
-    # Cut out the region that the chip covers. A large one is shrunk with an image pyramid, which needs a wider margin.
+    # Crop the region that the chip covers. A large one is shrunk with an image pyramid, which needs a wider margin.
     num_halvings = 0
     margin = 2
     while extent_px / 2 ** (num_halvings + 1) + 1 > CHIP_SIDE:

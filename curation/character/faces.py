@@ -39,7 +39,7 @@ Real faces have up to 0.02, or 0.05 at a size of 13 px. Hands have 0.07.
 _SQUARE_OVERLAP = 0.2
 """The minimum overlap of neighbouring search squares, as a fraction of their side.
 
-A face that is larger than the overlap is found even though a square cuts it, or it is found in the whole frame.
+A face that is larger than the overlap is found even though it crosses a square's edge, or it is found in the whole frame.
 """
 _FULL_RANGE_SCORE_FACTOR = 0.6
 """The factor on ``census.min_confidence`` for the full-range model, whose scores are lower.

@@ -140,7 +140,7 @@ def _to_input_tensor(pixels: np.ndarray) -> Tensor:
 
 
 def _crop_to_tensor(frame: np.ndarray, box: list[float], size: int) -> Tensor:
-    """Cut out ``box``, clipped to the frame, and resize it to an input tensor ``[1, 3, size, size]``."""
+    """Crop ``box``, clipped to the frame, and resize it to an input tensor ``[1, 3, size, size]``."""
     height, width = frame.shape[:2]
     x0, y0, x1, y1 = (int(coordinate) for coordinate in box[:4])
     x0 = min(max(x0 - 1, 0), width - 1)

@@ -103,7 +103,7 @@ class SilhouetteFinder:
 def find_others_in_mask(mask: np.ndarray, region: Region, face: Box) -> list[Box]:
     """Return the boxes, in source px, of the people in ``mask`` other than the one whose face is at ``face``.
 
-    Anything straight above or below the face counts as that person's own body. A desk or a caption often cuts the body
+    Anything straight above or below the face counts as that person's own body. A desk or a caption often splits the body
     in two, and avoiding a logo above the head would cost headroom.
 
     Args:

@@ -13,7 +13,7 @@ The modules of this package share these terms:
 - The *subject* (:class:`CropSubject`) is the tracked face that a crop must show. Its ``content`` is the part of the
   frame that may be shown, and ``avoid`` lists the boxes to leave out. Its ``place`` has boxes around the face and the
   head over all frames, of which only ``whole_head`` is not clipped to the content. Its ``core_box`` is tighter than the
-  head's box, and holds what no crop should cut: face, hair, ears and chin.
+  head's box, and holds what every crop should include: face, hair, ears and chin.
 - A *neighbour* is another real person. Their head is ``large`` if crops must leave it out, and ``small`` if they may
   show it. An *overlay* is a caption or graphic that was laid over the footage, and a *sign* is something that may be
   one.

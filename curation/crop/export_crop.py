@@ -36,7 +36,7 @@ FACE_Y_FRACTION = 0.42
 HEADROOM_FRACTION = 0.1
 """The room above a small head, as a fraction of the crop's height."""
 _CORE_MARGINS = (-0.15, -0.3, 0.15, 0.1)
-"""The offsets from the face's box to the box that no crop should cut: x0, y0, x1, y1 in face widths and heights."""
+"""The offsets from the face's box to the box that every crop should include: x0, y0, x1, y1 in face widths and heights."""
 _FACE_REGION_MARGINS = (-0.15, -0.12, 0.15, 0.22)
 """The offsets from the face's box to the region that a lip-sync model may see: x0, y0, x1, y1 in face heights."""
 MIN_WHOLE_FRACTION = 0.98
@@ -93,7 +93,7 @@ class CropSubject:
 
     @cached_property
     def core_box(self) -> Box:
-        """The box that no crop should cut: the face, and the median box of hair, ears and chin, within the content."""
+        """The box that every crop should include: the face, and the median box of hair, ears and chin, within the content."""
         median_box = np.median(self.boxes, axis=0)
         head = Box(*(median_box + np.tile(median_box[2:] - median_box[:2], 2) * _CORE_MARGINS).tolist())
         return _clip_to_region(enclose_boxes([head, self.place.face]), self.content)
@@ -215,7 +215,7 @@ def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[
 def to_sample_crop(crop: CropWindow, face_x: float) -> CropWindow:
     """Derive a sample's 3:2 crop from an export's crop. It has the same height, and shows nothing outside ``crop``.
 
-    A wider crop is cut around the face, and a narrower one gets bars.
+    A wider crop is narrowed around the face, and a narrower one gets bars.
 
     Args:
         face_x: The x coordinate of the face's centre, in source px.

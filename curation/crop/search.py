@@ -46,12 +46,12 @@ _ARM_REACH = 0.7
 """How far a neighbour's arms reach to each side of the head, in head widths."""
 _TRUNK_LENGTH = 2.0
 """How far a neighbour's trunk reaches below the head, in head heights."""
-# The next five costs are for violating a limit or cutting the head. Showing a forbidden box is the cheapest of them, so
+# The next five costs are for violating a limit or cropping the head. Showing a forbidden box is the cheapest of them, so
 # that footage is rejected for the caption that it contains, and not for a bad crop that avoids the caption.
 _OVER_ENLARGED_COST = 1e8
 """The cost of exceeding ``max_upscale``. It is multiplied by the enlargement."""
-_CUT_HEAD_COST = 1e6
-"""The cost of cutting the face, hair, ears or chin. It rises to twice as much with the lost fraction."""
+_CROPPED_HEAD_COST = 1e6
+"""The cost of cropping the face, hair, ears or chin. It rises to twice as much with the lost fraction."""
 _AT_EDGE_COST = 1e4
 """The cost of violating ``max_off_centre`` or ``min_headroom``."""
 _LOW_HEAD_COST = 1e3
@@ -80,7 +80,7 @@ def search_crop(
 ) -> CropWindow:
     """Return the ideal crop if it has no fault, and otherwise the cheapest crop in one of ``export.sizes``.
 
-    It never cuts the head in order to leave something out.
+    It never crops the head in order to leave something out.
 
     Args:
         min_face_share: The face fills at least this fraction of the crop's height. 0 means no limit.
@@ -257,10 +257,10 @@ class _CropSearch:
         bust_fraction = fraction_inside(Box(head.x0, head.y0, head.x1, head.y1 + _SHOULDER_DEPTH * subject.face_px))
         ideal_fraction = fraction_inside(Box(ideal.x, ideal.y, ideal.x + ideal.w, ideal.y + ideal.h))
 
-        # The first three terms penalise a cut head and violated limits. The quadratic ones are for a head that is off
+        # The first three terms penalise a cropped head and violated limits. The quadratic ones are for a head that is off
         # centre or too low, and for lost headroom and shoulders. The last is one minus the IoU with the ideal crop.
         return np.asarray(
-            _CUT_HEAD_COST * (core_fraction < MIN_WHOLE_FRACTION) * (2 - core_fraction)
+            _CROPPED_HEAD_COST * (core_fraction < MIN_WHOLE_FRACTION) * (2 - core_fraction)
             + _AT_EDGE_COST * (is_off_centre | lacks_headroom)
             + _LOW_HEAD_COST * (head.y0 - y > (self.limits.max_above_head or np.inf) * h)
             + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - OFF_CENTRE_TOLERANCE, 0) / _OFF_CENTRE_UNIT) ** 2

@@ -24,8 +24,8 @@ def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> C
     """Reduce the height of ``crop`` until bars fill only half of its width.
 
     The room around the head goes first, and then hair. The crop is returned unchanged if its bars are narrow enough, if
-    they hide part of the source, if its mode is ``release``, or if the smaller crop would cut the face or be enlarged
-    too much.
+    they hide part of the source, if its mode is ``release``, or if the smaller crop would lose part of the face or be
+    enlarged too much.
     """
     left, _, width, _ = subject.content
     if crop.pad_share <= _MAX_BAR_FRACTION or crop.mode == "release" or crop.shown != (left, left + width):

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from faceloom.curation.cutting.shared_tokens import EncodedFields
+from faceloom.curation.extraction.shared_tokens import EncodedFields
 from faceloom.curation.ledger import Decision, build_fragment_table, write_telemetry
 from faceloom.curation.pipeline.reuse_tally import ReuseTally
 from faceloom.curation.rules.outcome import Kept
@@ -88,7 +88,7 @@ def write_block_files(
         added_statistics: The statistics of the added measures, which become ledger columns.
         text_columns: The meaning of each text column of the added measures, by name.
         add_tokens: If samples share face tokens, a function like
-            :func:`faceloom.curation.cutting.shared_tokens.iter_samples_with_tokens` that takes the sample ids and a
+            :func:`faceloom.curation.extraction.shared_tokens.iter_samples_with_tokens` that takes the sample ids and a
             function to fetch a sample.
         made_by: The version to store in each new row, if the dataset was begun with other algorithms.
         is_first_attempt: Whether no earlier attempt has left files of this block, so that none need be removed.

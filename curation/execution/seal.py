@@ -49,7 +49,7 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
     sealed_record = plan.record.model_copy(update={"complete": True, **checksum_fields})
 
     # If the dataset was complete before, log this run in its history. A *revision* has processed videos again; its flag
-    # `recut` means that only the reviewers' cuts have changed. Without a new revision, the run has only added videos.
+    # `recut` means that only the reviewers' trims have changed. Without a new revision, the run has only added videos.
     new_revisions = sealed_record.revisions[len(old_record.revisions) :]
     sealed_record = sealed_record.with_history_from(
         old_record, "growth" if not new_revisions else "cut" if new_revisions[-1].recut else "revision"

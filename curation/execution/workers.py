@@ -25,11 +25,11 @@ from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
-from faceloom.curation.cutting.finish import CannotLoad, FlowTools, LateFlowTools, finish
-from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.measure_pool import call_measure_pool, compute_max_wait_s
 from faceloom.curation.execution.self_test import check_video
+from faceloom.curation.extraction.drafts import Draft
+from faceloom.curation.extraction.finish import CannotLoad, FlowTools, LateFlowTools, finish
+from faceloom.curation.extraction.shared_tokens import EncodedFields
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
@@ -60,7 +60,7 @@ from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 if TYPE_CHECKING:
-    from faceloom.curation.execution.precutting import PrecutHook
+    from faceloom.curation.execution.early_extraction import EarlyExtractionHook
 
 
 class FaceWork:
@@ -69,7 +69,7 @@ class FaceWork:
     Args:
         earlier: An earlier build whose analysis and encoded samples are reused.
         mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
-        precutter: Cuts the clips of an export while their frames are still in memory.
+        early_extractor: Extracts the clips of an export while their frames are still in memory.
         make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
     """
 
@@ -83,7 +83,7 @@ class FaceWork:
     _clip: Clip
     """The video that is being processed."""
     _earlier: ReusableAnalysis | None = None
-    _precutter: "PrecutHook | None" = None
+    _early_extractor: "EarlyExtractionHook | None" = None
     _finisher: "FlowWork | None" = None
     """Finishes drafts in a run without a flow pool. Ray then gets finished samples in place of drafts."""
     _analysis: VideoTables | None = None
@@ -94,7 +94,7 @@ class FaceWork:
         config: CurationConfig,
         earlier: ReusableAnalysis | None = None,
         mailbox: Any = None,
-        precutter: "PrecutHook | None" = None,
+        early_extractor: "EarlyExtractionHook | None" = None,
         make_finisher: "Callable[[], FlowWork] | None" = None,
     ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
@@ -106,7 +106,7 @@ class FaceWork:
             torch.set_num_threads(1)  # The thread count may also change the last bits of a model's output.
         self._config = config
         self._earlier = earlier
-        self._precutter = precutter
+        self._early_extractor = early_extractor
         bring_to_node(face_weights(config))
 
         # The lambda reads `self._clip` at each call, to name the current video.
@@ -229,15 +229,15 @@ class FaceWork:
             pipeline = None
             checksum = None
 
-        # This entry may be processed again to apply a reviewer's cut. If former algorithms made its stored samples,
-        # today's would choose other windows, so those samples are copied (*carried*), and only the cuts are made anew.
-        # If the entry has failed, the samples are still copied, and each cut is refused with the error's message.
+        # This entry may be processed again to apply a reviewer's trim. If former algorithms made its stored samples,
+        # today's would choose other windows, so those samples are copied (*carried*), and only the trims are made anew.
+        # If the entry has failed, the samples are still copied, and each trim is refused with the error's message.
         samples: Sequence[Sample] = selection.chosen
         if carried := self._earlier and self._earlier.carried_samples.get(replace(clip, revision=None).clip_id):
-            cuts = self._get_cuts(clip)
+            trims = self._get_trims(clip)
             if isinstance(outcome, Failed):
-                selection = WindowSelection(tried_cuts={cut.id: outcome.message for cut in cuts})
-            selection, samples = carry_samples(clip, selection, carried, cuts)
+                selection = WindowSelection(tried_trims={trim.id: outcome.message for trim in trims})
+            selection, samples = carry_samples(clip, selection, carried, trims)
             outcome = None if samples else outcome
 
         # Report how many results of the analysis came from the earlier build, and how many were computed.
@@ -253,14 +253,14 @@ class FaceWork:
             stretches=selection.stretches,
             reuse=reuse,
             audio_unused=audio_unused_reason,
-            tried_cuts=selection.tried_cuts,
+            tried_trims=selection.tried_trims,
         )
         if outcome is not None:
             yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None
         else:
             if pipeline is not None:
                 pipeline.selection = selection
-            yield from self._cut_windows(pipeline, samples, clip_decision, base_decision, source, clock)
+            yield from self._extract_windows(pipeline, samples, clip_decision, base_decision, source, clock)
         if pipeline is not None and self._config.run.store_analysis:
             self._analysis = pipeline.get_analysis_tables()
 
@@ -279,7 +279,9 @@ class FaceWork:
         return probed
 
     def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> VideoPipeline:
-        """Create a video's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
+        """Create a video's pipeline, with an earlier build's sample fields, reviewers' trims and the early extractor,
+        if any.
+        """
         config = self._config
 
         # Several earlier builds may be reused. Take the first that has analysed this video.
@@ -290,15 +292,17 @@ class FaceWork:
             else None
         )
 
-        cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
+        extract_export_clip = (
+            partial(self._early_extractor.extract, clip, self._sources) if self._early_extractor else None
+        )
         return VideoPipeline(
-            clip, self._tools, config, clock, store, read_earlier_fields, self._get_cuts(clip), cut_export_clip
+            clip, self._tools, config, clock, store, read_earlier_fields, self._get_trims(clip), extract_export_clip
         )
 
-    def _get_cuts(self, clip: Clip) -> Sequence[ReviewDecision]:
+    def _get_trims(self, clip: Clip) -> Sequence[ReviewDecision]:
         """Return the windows that reviewers have chosen by hand in a video."""
-        # A video gets a new id each time it is processed again, so cuts are stored under its id without a revision.
-        return self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
+        # A video gets a new id each time it is processed again, so trims are stored under its id without a revision.
+        return self._earlier.trims.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
 
     def _recover_selection(
         self, error: Exception, pipeline: VideoPipeline | None, source: LocalSource, clock: StepClock
@@ -312,7 +316,7 @@ class FaceWork:
             return WindowSelection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, self._config))
         return selection
 
-    def _cut_windows(
+    def _extract_windows(
         self,
         pipeline: VideoPipeline | None,
         samples: Sequence[Sample],
@@ -333,7 +337,7 @@ class FaceWork:
         clip = source.clip
         for number, sample in enumerate(samples):
             # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
-            # start with an empty report, which `_cut_window` fills in.
+            # start with an empty report, which `_extract_window` fills in.
             window_decision = (
                 replace(base_decision, of_clip=clip.clip_id, window=number, reuse=clip_decision.reuse and VideoReuse())
                 if number
@@ -343,7 +347,7 @@ class FaceWork:
                 yield self._copy_sample(sample, window_decision)
                 continue
             assert pipeline is not None
-            decision, draft = _cut_window(
+            decision, draft = _extract_window(
                 pipeline, sample, window_decision, StepClock() if number else clock, source.clean_message
             )
             if change_failure := self._fail_if_changed(clip, clock):
@@ -351,8 +355,8 @@ class FaceWork:
                 draft = None
 
             # Write the export clip that the draft may carry into the dataset, and take it out of the draft.
-            if draft is not None and self._precutter is not None:
-                draft = self._precutter.store(draft, base_decision.file_checksum)
+            if draft is not None and self._early_extractor is not None:
+                draft = self._early_extractor.store(draft, base_decision.file_checksum)
             yield decision, draft
 
     def _copy_sample(self, sample: CarriedSample, decision: Decision) -> tuple[Decision, Draft | None]:
@@ -481,7 +485,7 @@ FaceWorker: Any = make_gpu_actor(FaceWork)
 FlowWorker: Any = make_gpu_actor(FlowWork)
 
 
-def _cut_window(
+def _extract_window(
     pipeline: VideoPipeline,
     chosen_window: ChosenWindow,
     decision: Decision,
@@ -500,7 +504,7 @@ def _cut_window(
     draft = None
     outcome: Outcome = Kept()
     try:
-        draft = pipeline.cut(chosen_window, clock)
+        draft = pipeline.extract(chosen_window, clock)
     except Exception as error:
         raise_if_machine_fault(error)
         outcome = _make_failure(chosen_window.clip, clock, error, clean_message)

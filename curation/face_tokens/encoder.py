@@ -254,7 +254,7 @@ def align_face(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
 class PatchTokens:
     """An encoder without weights, whose tokens are simply the pixels of the face.
 
-    The face is shrunk to 378 px and cut into 27×27 patches of 14 px, row by row. A token holds one patch in [−1, 1] as
+    The face is shrunk to 378 px and split into 27×27 patches of 14 px, row by row. A token holds one patch in [−1, 1] as
     ``[3, 14, 14]``, which is what SigLIP's first layer multiplies by its weights. It is padded with zeros to SigLIP's
     width.
     """

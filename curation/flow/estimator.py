@@ -231,7 +231,7 @@ class FlowEstimator:
                 features = new_features if previous_features is None else torch.cat([previous_features, new_features])
                 previous_features = features[-1:]
                 flow = raft_flow(self._raft, images[:-1], features[:-1], features[1:], self.config.iterations)
-                # Cut off the padding at the right and the bottom.
+                # Remove the padding at the right and the bottom.
                 flows = flow[:, :, :height, :width].permute(0, 2, 3, 1).cpu().numpy()
             yield from flows
 

@@ -1,6 +1,6 @@
 """Winograd convolution (Lavin and Gray 2016), which needs a fraction of the multiplications of a direct convolution.
 
-It is meant for CPUs, where torch convolves directly. The image is cut into overlapping tiles. Tiles and kernels are
+It is meant for CPUs, where torch convolves directly. The image is split into overlapping tiles. Tiles and kernels are
 transformed so that the convolution becomes one matrix product over the channels for each tile position, and the
 products are transformed back.
 """

@@ -126,7 +126,7 @@ class Measure(Section):
         """Return the start and end of each spoken word in ``shot``, or None if this measure does not know them.
 
         The result is ``[N, 2]``, in seconds on the same time axis as ``shot.times_s``. The measure ``transcript``
-        overrides this method, so that clips can be placed where they cut no word in two.
+        overrides this method, so that clips can be placed where they split no word.
         """
         return None
 

@@ -149,7 +149,7 @@ class Picture(PackagedMeasure):
         enlargement = find_enlargement(greys)
         if enlargement > 1 and (panel := window.shot.panel):
             # In a split screen, the face's own panel must show the same enlargement. The rest of the frame is blanked,
-            # because cutting the panel out would hide an enlargement of the whole video.
+            # because cropping to the panel would hide an enlargement of the whole video.
             panel_enlargement = find_enlargement([blank_outside(grey, panel) for grey in greys])
             enlargement = enlargement if np.isclose(panel_enlargement, enlargement, rtol=0.05) else 1.0
 
@@ -195,7 +195,7 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
         EYES,
         FINE_PX,
         MOUTH_CORNER_INDICES,
-        cut_patch,
+        crop_patch,
         run_quality_model,
     )
     from faceloom.landmarks.landmarker import landmark_box
@@ -206,12 +206,12 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
 
     # For a patch, the face is scaled to a height of ``COARSE_PX`` or ``FINE_PX``. The model returns the logarithm of
     # the detail per px if the patch is coarse, the same if it is fine, and the compression.
-    patch = cut_patch(frame, centre, COARSE_PX / height_px)
+    patch = crop_patch(frame, centre, COARSE_PX / height_px)
     coarse_log_detail, _, compression = run_quality_model(weights, patch)
     detail_px = COARSE_PX * np.exp(coarse_log_detail)
     if fine_weight := np.interp(detail_px, _FINE_BLEND_RANGE_PX, (0, 1)):
         fine_log_details = [
-            run_quality_model(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes
+            run_quality_model(weights, crop_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes
         ]
         detail_px += fine_weight * (FINE_PX * np.exp(np.mean(fine_log_details)) - detail_px)
 

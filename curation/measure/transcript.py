@@ -144,7 +144,7 @@ class Transcription(PackagedMeasure):
         decoded.
 
         Speech that Whisper missed is included. In a long shot, each run of speech between two pauses counts as one
-        word, which avoids running Whisper. Curation uses these spans to place clips so that they cut no word in two.
+        word, which avoids running Whisper. Curation uses these spans to place clips so that they split no word.
         """
         transcriber = self._get_transcriber(shot)
         if transcriber is None:

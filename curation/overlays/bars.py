@@ -13,7 +13,7 @@ from faceloom.landmarks.landmarker import Region
 
 _MIN_BAR_FRACTION = 0.02
 """The minimum size of a bar, as a fraction of the frame's height or width. Anything thinner is taken for the edge of a
-worn or badly cropped image, and is not cut off.
+worn or badly cropped image, and is not removed.
 """
 _TOLERANCE = 12
 """The largest difference from the bar's colour, in levels. Strong compression (crf 35) leaves that much on a flat

@@ -18,7 +18,7 @@ from faceloom.landmarks.landmarker import Box, Region
 MIN_LIKELY_SUPPORT = 0.45
 """The fraction of a line that must be visible for it to be a seam where one is likely, such as between two faces."""
 MIN_SUPPORT = 0.85
-"""The fraction of a line that must be visible elsewhere. It is high so that a door frame or a shelf does not cut the
+"""The fraction of a line that must be visible elsewhere. It is high so that a door frame or a shelf does not split the
 image.
 """
 _MAX_NEAR_DISTANCE = 12
@@ -40,7 +40,7 @@ def find_panel(
 ) -> Region:
     """Return the part of ``content`` around ``face`` that no seam crosses.
 
-    The region is cut along the clearest seam, and the part with the face is cut again, until no seam is left. All boxes
+    The region is split along the clearest seam, and the part with the face is split again, until no seam is left. All boxes
     and regions are in source px.
 
     Args:
@@ -48,7 +48,7 @@ def find_panel(
         face: The face whose panel is wanted.
         other_faces: The other faces. A seam is likely between them and this face.
         content: The frame without its bars.
-        select_edges: Returns the edges that may be seams within a region. It is called again after each cut. By
+        select_edges: Returns the edges that may be seams within a region. It is called again after each split. By
             default, all edges may be.
     """
     if edges.vertical_edges is None or edges.horizontal_edges is None or edges.grey is None:
@@ -59,7 +59,7 @@ def find_panel(
     source_bounds = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
     initial_bounds = np.round(source_bounds * scale).astype(int)
     bounds = initial_bounds.copy()
-    first_cuts = np.full((2, 2), np.nan)
+    first_splits = np.full((2, 2), np.nan)
 
     def get_region() -> Region:
         """Return the present bounds in source px. Sides that have not moved keep their exact coordinates."""
@@ -71,17 +71,17 @@ def find_panel(
     while seam := _find_clearest_seam(
         _mask_lines(select_edges(get_region()) if select_edges else edges),
         bounds,
-        first_cuts,
+        first_splits,
         face_bounds,
         other_centres,
     ):
         axis, position = seam
 
-        # Side 0 is the panel's left or top, and side 1 its right or bottom. Only the first cut on each side is
+        # Side 0 is the panel's left or top, and side 1 its right or bottom. Only the first split on each side is
         # remembered.
         side = int(position > face_bounds[axis].mean())
-        first_cuts[axis, side] = np.nan_to_num(first_cuts[axis, side], nan=position)
-        # Beside a dark panel, only the far edge of a black border is visible. Also cut off the flat lines on the face's
+        first_splits[axis, side] = np.nan_to_num(first_splits[axis, side], nan=position)
+        # Beside a dark panel, only the far edge of a black border is visible. Also remove the flat lines on the face's
         # side of the seam.
         grey_lines = (edges.grey.T if axis == 0 else edges.grey)[:, slice(*bounds[1 - axis])]
         inner_lines = grey_lines[position - _SMEAR_PX - 1 :: -1] if side else grey_lines[position + _SMEAR_PX - 1 :]
@@ -91,7 +91,7 @@ def find_panel(
             ).sum()
         )
 
-        # Never cut into the face.
+        # Never split within the face.
         border_width = min(border_width, int(np.abs(face_bounds[axis] - position).min()) - _SMEAR_PX - 1)
         bounds[axis, side] = position - _SMEAR_PX - 1 - border_width if side else position + _SMEAR_PX + border_width
 
@@ -112,7 +112,7 @@ def _mask_lines(edges: InsetFinder) -> list[np.ndarray]:
 def _find_clearest_seam(
     lines: list[np.ndarray],
     bounds: np.ndarray,
-    first_cuts: np.ndarray,
+    first_splits: np.ndarray,
     face_bounds: np.ndarray,
     other_centres: np.ndarray,
 ) -> tuple[int, int] | None:
@@ -121,7 +121,7 @@ def _find_clearest_seam(
     Args:
         lines: For each axis, a mask whose row i says where line i has a static edge.
         bounds: The area to search, ``[2, 2]``: the start and stop on each axis.
-        first_cuts: The position of the first seam that was found on each side, ``[2, 2]``, or NaN.
+        first_splits: The position of the first seam that was found on each side, ``[2, 2]``, or NaN.
         face_bounds: The face's start and stop on each axis, ``[2, 2]``.
         other_centres: The centres of the other faces, ``[K, 2]``.
     """
@@ -139,7 +139,7 @@ def _find_clearest_seam(
         # A line's support is the fraction of its length, within the bounds, along which it is visible.
         support = lines[axis][positions, slice(*bounds[1 - axis])].mean(axis=1)
 
-        # A seam is likely between the face and another face, and next to an earlier cut, where it may be the other edge
+        # A seam is likely between the face and another face, and next to an earlier split, where it may be the other edge
         # of a border.
         line_offsets = positions[:, None] - face_bounds[axis].mean()
         face_offsets = inside_centres[:, axis] - face_bounds[axis].mean()
@@ -147,8 +147,8 @@ def _find_clearest_seam(
             np.abs(face_offsets) > _MAX_NEAR_DISTANCE * np.ptp(face_bounds[axis]), 0.25, 0.5
         ) * np.abs(face_offsets)
         is_likely = (np.abs(line_offsets - face_offsets / 2) < tolerances).any(axis=1)
-        for cut in first_cuts[axis]:
-            is_likely |= np.abs(positions - cut) <= max_gutter_px
+        for boundary in first_splits[axis]:
+            is_likely |= np.abs(positions - boundary) <= max_gutter_px
         support[support < np.where(is_likely, MIN_LIKELY_SUPPORT, MIN_SUPPORT)] = 0
         best_seams.append((float(support.max()), axis, int(positions[support.argmax()])))
     best_support, axis, position = max(best_seams, default=(0.0, 0, 0))

@@ -62,13 +62,13 @@ _MAX_END_SPACINGS = 1.5
 def find_panel_before_wall(
     edges: InsetFinder, face: Box, other_faces: Sequence[Box], content: Region
 ) -> tuple[Region, InsetFinder]:
-    """Find the panel around ``face`` like :func:`find_panel`, but never cut along the lines of a patterned wall.
+    """Find the panel around ``face`` like :func:`find_panel`, but never split along the lines of a patterned wall.
 
     Returns:
         The panel, and a copy of ``edges`` without the lines of the wall that the panel shows.
     """
     # A pattern in another panel, such as a table on a slide, may be in line with a seam of this one and hide it. So the
-    # lines are judged anew after each cut.
+    # lines are judged anew after each split.
     erase = cache(partial(_erase_wall_lines, edges, face, other_faces))
     panel = find_panel(edges, face, other_faces, content, erase)
     return panel, erase(panel)

@@ -86,8 +86,8 @@ class _FaceCrop:
         self.scale = height / _FACE_PX
         self.origin = centre - self.scale * np.array([_WIDTH, _HEIGHT]) / 2
 
-    def cut(self, image: np.ndarray, origin: np.ndarray | float = 0, scale: float = 1) -> np.ndarray:
-        """Cut this crop out of ``image``.
+    def extract(self, image: np.ndarray, origin: np.ndarray | float = 0, scale: float = 1) -> np.ndarray:
+        """Extract this crop from ``image``.
 
         Args:
             image: A source frame, or a part of one.
@@ -141,7 +141,7 @@ class WatermarkFinder:
         """Add the next sampled frame, uint8 RGB ``[H, W, 3]``."""
         stop, crops = self._upcoming_groups[0]
         for crop in crops:
-            crop.pictures.append(crop.cut(frame))
+            crop.pictures.append(crop.extract(frame))
         self.num_frames += 1
         if self.num_frames == stop:
             del self._upcoming_groups[0]
@@ -297,7 +297,7 @@ def _find_in_neighbours(
     for neighbour in neighbours:
         for frame_index, image in zip(neighbour.views, neighbour.pictures, strict=True):
             neighbour_gradients = compute_gradient(
-                crop.cut(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), neighbour.origin, neighbour.scale)
+                crop.extract(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY), neighbour.origin, neighbour.scale)
             )
             if (
                 np.sum((neighbour_gradients[is_strong] / gradients[is_strong]).real > 0.5)

@@ -16,23 +16,23 @@ from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE,
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft, Export
-from faceloom.curation.cutting.videos import SampleFieldsLoader, SampleVideoCache
+from faceloom.curation.extraction.drafts import Draft, Export
+from faceloom.curation.extraction.videos import SampleFieldsLoader, SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.pipeline.readers import VideoReaders
 from faceloom.curation.pipeline.restarts import select_with_restarts
-from faceloom.curation.pipeline.samples import SampleCutter
+from faceloom.curation.pipeline.samples import SampleExtractor
 from faceloom.curation.pipeline.span_skipper import FacelessSpanSkipper, relabel_margins
 from faceloom.curation.planning.model_files import needs_overlay_probe
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_probe import CropProber
-from faceloom.curation.selection.cuts import ReviewerCutApplier
 from faceloom.curation.selection.every_second import TiledFaceTrack, select_every_second, tile_shot
 from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.curation.selection.measures import create_measure_factory
 from faceloom.curation.selection.photos import select_photo
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.trims import ReviewerTrimApplier
 from faceloom.curation.selection.voice_sources import resolve_voice_source
 from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
 from faceloom.landmarks.geometry import CanonicalFace
@@ -43,9 +43,9 @@ from faceloom.video.probe import Probe
 
 
 class VideoPipeline:
-    """Selects the usable windows of one input video, and cuts them into samples.
+    """Selects the usable windows of one input video, and extracts them as samples.
 
-    Call :meth:`select_windows` first, and then :meth:`cut` for each chosen window.
+    Call :meth:`select_windows` first, and then :meth:`extract` for each chosen window.
 
     The methods raise :class:`faceloom.video.errors.VideoError`, and pass on the errors of decoders and models.
     After an error, ``clock.current`` names the step that failed.
@@ -53,13 +53,13 @@ class VideoPipeline:
     Args:
         clip: The manifest entry to process.
         tools: The loaded face models. Pass only the canonical face to select from stored analysis without running a
-            model. Such a pipeline cannot cut samples.
+            model. Such a pipeline cannot extract samples.
         config: The curation settings.
         clock: Records the time that each step takes.
         store: The cache of analysis results. Whatever it holds is not computed again.
         fields_of: Returns the reusable fields of a sample from an earlier build, given its id.
-        cuts: Windows that reviewers have cut by hand. They become samples even if they fail a rule, unless they cannot
-            be cut at all.
+        trims: Windows that reviewers have trimmed by hand. They become samples even if they fail a rule, unless they cannot
+            be extracted at all.
         export: Adds the exported clip to a draft while its frames are still in memory. The draft may later get a
             different clip id, or be dropped.
     """
@@ -72,7 +72,7 @@ class VideoPipeline:
         clock: StepClock,
         store: AnalysisStore | None = None,
         fields_of: SampleFieldsLoader | None = None,
-        cuts: Sequence[ReviewDecision] = (),
+        trims: Sequence[ReviewDecision] = (),
         export: Export | None = None,
     ) -> None:
         self.selection = WindowSelection()
@@ -87,11 +87,11 @@ class VideoPipeline:
         self._clock = clock
         self._store = store or AnalysisStore(clip.clip_id)
         self._videos = None if store is None else SampleVideoCache(store, fields_of)
-        self._reviewer_cuts = cuts
+        self._reviewer_trims = trims
         self._export = export
         self._readers = VideoReaders()
-        self._cutter: SampleCutter | None = None
-        """Cuts the windows of :attr:`selection`. Each attempt gets a new one, which discards the drafts of the last."""
+        self._extractor: SampleExtractor | None = None
+        """Extracts the windows of :attr:`selection`. Each attempt gets a new one, which discards the drafts of the last."""
         # Each face track gets its own list of measures. With a store, they are wrapped so that their results are
         # cached.
         loaded_measures = None if self._tools is None else self._tools.measures(config)
@@ -125,9 +125,9 @@ class VideoPipeline:
         """Go from a video's segments to its shots, people, landmarks, windows, crops and samples."""
         # A video that is too short for a full window may be allowed a lower `window.min_frames`.
         self._config = self._config.fit_to_take(_compute_duration_s(segments))
-        self._cutter = self._create_cutter()
-        reviewer_cuts = ReviewerCutApplier(self._reviewer_cuts, self._config)
-        create_cut_judge = partial(self._create_judge, all_statistics=True)
+        self._extractor = self._create_extractor()
+        reviewer_trims = ReviewerTrimApplier(self._reviewer_trims, self._config)
+        create_trim_judge = partial(self._create_judge, all_statistics=True)
         tiled_shots: list[Sequence[TiledFaceTrack]] = []
 
         # 1. Segments, in chronological order.
@@ -143,22 +143,22 @@ class VideoPipeline:
                 shot = analyser.track_landmarks(people)
 
                 # 5. Windows, and 6. their crops. The rules and measures judge a window as it is cropped. Without
-                # models, no sample is cut, so ``brief`` skips the fingerprints and the details of rejections.
+                # models, no sample is extracted, so ``brief`` skips the fingerprints and the details of rejections.
                 tiled_face_tracks = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
-                tiled_shots.append(reviewer_cuts.apply(shot, tiled_face_tracks, analyser, create_cut_judge))
+                tiled_shots.append(reviewer_trims.apply(shot, tiled_face_tracks, analyser, create_trim_judge))
             self.decoder = FrameReader.decoder
         tiled_shots = [*relabel_margins(tiled_shots)]
         self.on_shots([[tiled.face_track for tiled in shot] for shot in tiled_shots])
 
-        # 7. Samples: the windows within the video's limits. The caller encodes them one at a time, with `cut`.
+        # 7. Samples: the windows within the video's limits. The caller encodes them one at a time, with `extract`.
         selection = select_every_second(self._clip, [tiled for shot in tiled_shots for tiled in shot], self._config)
-        self.selection = replace(selection, tried_cuts=reviewer_cuts.refusals)
+        self.selection = replace(selection, tried_trims=reviewer_trims.refusals)
         return self.selection
 
-    def cut(self, chosen: ChosenWindow, clock: StepClock) -> Draft:
+    def extract(self, chosen: ChosenWindow, clock: StepClock) -> Draft:
         """Crop and encode one window of :attr:`selection`, and return its draft. The time is recorded in ``clock``."""
-        assert self._cutter is not None
-        return self._cutter.cut(chosen, self.selection, clock)
+        assert self._extractor is not None
+        return self._extractor.extract(chosen, self.selection, clock)
 
     def get_reader(self, probed: Probe) -> FrameReader:
         """Return a frame reader for one segment. If its reader from the analysis is left, frames may be cached."""
@@ -198,7 +198,7 @@ class VideoPipeline:
                 self._tools.finder,
                 config,
                 self._store,
-                cuts=self._reviewer_cuts,
+                trims=self._reviewer_trims,
                 is_inspected=splitter.is_inspected,
             )
 
@@ -247,7 +247,7 @@ class VideoPipeline:
         Returns:
             The rejection reason for each frame if no window can pass, or None if the face track must be tracked.
         """
-        if ReviewerCutApplier(self._reviewer_cuts, self._config).touches(face_track):
+        if ReviewerTrimApplier(self._reviewer_trims, self._config).touches(face_track):
             return None
         return predict_rule_failures(face_track, person, self._canonical, self._config)
 
@@ -263,11 +263,11 @@ class VideoPipeline:
         """
         assert face_track.followed is not None
         assert self._readers.current is not None
-        assert self._cutter is not None
+        assert self._extractor is not None
         reader = self._readers.current.reader
         measures = self._measures()
         find_voice = partial(resolve_voice_source, self._store, self._config.voice)
-        cut_early = partial(self._cutter.cut_early, face_track)
+        extract_early = partial(self._extractor.extract_early, face_track)
         # The prober looks for overlays in the final crop, and may move the crop. It must not move a reviewer's crop,
         # which is judged with `all_statistics`.
         prober = None
@@ -285,20 +285,20 @@ class VideoPipeline:
             all_statistics=all_statistics,
             others=others,
             resolve_voice_source=find_voice,
-            on_taken=cut_early,
+            on_taken=extract_early,
             prober=prober,
         )
 
-    def _create_cutter(self) -> SampleCutter:
-        """Create the object that cuts windows into drafts."""
-        return SampleCutter(
+    def _create_extractor(self) -> SampleExtractor:
+        """Create the object that extracts windows as drafts."""
+        return SampleExtractor(
             self._clip,
             self._tools,
             self._config,
             self._clock,
             readers=self._readers,
             videos=self._videos,
-            reviewer_cuts=self._reviewer_cuts,
+            reviewer_trims=self._reviewer_trims,
             export=self._export,
         )
 

@@ -1,4 +1,4 @@
-"""Keep the readers of a video's segments, so that samples are cut from the frames that the analysis has decoded.
+"""Keep the readers of a video's segments, so that samples are extracted from the frames that the analysis has decoded.
 
 Skipping the spans without a usable face splits a segment into *sub-segments*.
 """

@@ -69,8 +69,8 @@ class ReusableAnalysis:
     """The latest id of each video that was processed again, keyed by its id without a revision."""
     reusable_groups: frozenset[str] = frozenset()
     """The groups of fields that the new build makes in the same way. :meth:`for_build` sets this."""
-    cuts: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
-    """The windows that reviewers have cut by hand, keyed by the video's id without a revision."""
+    trims: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
+    """The windows that reviewers have trimmed by hand, keyed by the video's id without a revision."""
     carried_samples: Mapping[str, Sequence[CarriedSample]] = field(default_factory=dict)
     """The stored samples that take the place of a video's automatically chosen windows, with the same keys."""
     other_builds: tuple["ReusableAnalysis", ...] = ()
@@ -119,9 +119,9 @@ class ReusableAnalysis:
         )
 
     @classmethod
-    def from_cuts(cls, cuts: Mapping[str, Sequence[ReviewDecision]]) -> "ReusableAnalysis":
-        """Create an empty index that only carries reviewers' cuts, for a run that applies them and reuses no analysis."""
-        return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, cuts=cuts)
+    def from_trims(cls, trims: Mapping[str, Sequence[ReviewDecision]]) -> "ReusableAnalysis":
+        """Create an empty index that only carries reviewers' trims, for a run that applies them and reuses no analysis."""
+        return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, trims=trims)
 
     def for_build(self, fingerprints: Mapping[str, str]) -> "ReusableAnalysis":
         """Return a copy that knows which groups of fields a new build with these fingerprints can reuse."""
@@ -187,7 +187,7 @@ class ReusableAnalysis:
 
         Args:
             clip_id: The id of the input video in the earlier build.
-            sample: The id of a sample that was cut from that video.
+            sample: The id of a sample that was extracted from that video.
         """
         block = self.block_of(clip_id)
         fields = {}

@@ -1,4 +1,4 @@
-"""Cut the chosen windows of a video into drafts, while decoding their frames as few times as possible.
+"""Extract the chosen windows of a video as drafts, while decoding their frames as few times as possible.
 
 *Face tokens* are the embedding of the person's face on which the model is conditioned.
 """
@@ -14,29 +14,29 @@ from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft, Export, cut_draft, video_inputs
-from faceloom.curation.cutting.videos import SampleVideoCache
+from faceloom.curation.extraction.drafts import Draft, Export, extract_draft, video_inputs
+from faceloom.curation.extraction.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.readers import VideoReaders
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.shards.decisions.decisions import ReviewDecision
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.schema import EYES_OPEN_KEY, TOKENS_FROM_KEY
 
 _MAX_EARLY_DRAFTS = 32
 """The number of drafts that may be held in memory before the selection is final. Each takes a few MB."""
 
 
-class SampleCutter:
-    """Cuts the windows of one selection into drafts.
+class SampleExtractor:
+    """Extracts the windows of one selection as drafts.
 
     Args:
-        tools: The loaded face models. Without them, nothing can be cut.
-        clock: Records the time of :meth:`cut_early`.
+        tools: The loaded face models. Without them, nothing can be extracted.
+        clock: Records the time of :meth:`extract_early`.
         readers: The readers of the analysis, which may still have a window's frames.
         videos: Finds encoded videos of an earlier build that can be reused.
-        reviewer_cuts: The windows that reviewers have cut by hand.
+        reviewer_trims: The windows that reviewers have trimmed by hand.
         export: Adds the exported clip to a draft.
     """
 
@@ -49,7 +49,7 @@ class SampleCutter:
         *,
         readers: VideoReaders,
         videos: SampleVideoCache | None,
-        reviewer_cuts: Sequence[ReviewDecision],
+        reviewer_trims: Sequence[ReviewDecision],
         export: Export | None,
     ) -> None:
         self._clip = clip
@@ -58,25 +58,25 @@ class SampleCutter:
         self._clock = clock
         self._readers = readers
         self._videos = videos
-        self._reviewer_cuts = reviewer_cuts
+        self._reviewer_trims = reviewer_trims
         self._export = export
         self._early_drafts: dict[tuple[AnalysedFaceTrack, int, int], Draft] = {}
-        """Drafts that were cut during selection, keyed by face track, start frame and stop frame."""
+        """Drafts that were extracted during selection, keyed by face track, start frame and stop frame."""
         self._first_samples: dict[tuple[AnalysedFaceTrack, int, bool], ChosenWindow] = {}
-        """The first sample that was cut, keyed by face track, shot number and whether the eyes are open."""
+        """The first sample that was extracted, keyed by face track, shot number and whether the eyes are open."""
 
-    def cut(self, chosen: ChosenWindow, selection: WindowSelection, clock: StepClock) -> Draft:
+    def extract(self, chosen: ChosenWindow, selection: WindowSelection, clock: StepClock) -> Draft:
         """Crop and encode one window of ``selection``, and return its draft. The time is recorded in ``clock``."""
         draft = self._pop_early_draft(chosen)
         if draft is None:
             self._plan_decoding(chosen, selection)
             draft = self._make_draft(chosen.clip, chosen.face_track, chosen.window, clock, self._videos)
 
-        # A window that a reviewer has cut carries the id of that decision among its text results.
-        if reviewer_cut := next(
-            (cut for cut in self._reviewer_cuts if cut.id == chosen.window.texts.get(CUT_COLUMN)), None
+        # A window that a reviewer has trimmed carries the id of that decision among its text results.
+        if reviewer_trim := next(
+            (trim for trim in self._reviewer_trims if trim.id == chosen.window.texts.get(TRIM_COLUMN)), None
         ):
-            draft.meta[CUT_COLUMN] = {"id": reviewer_cut.id, "crop": reviewer_cut.crop}
+            draft.meta[TRIM_COLUMN] = {"id": reviewer_trim.id, "crop": reviewer_trim.crop}
 
         # With `face.per=shot`, face tokens are computed once for each person and shot, and other samples refer to them.
         face_config = self._config.face
@@ -88,11 +88,11 @@ class SampleCutter:
             draft.meta[TOKENS_FROM_KEY] = token_source.clip.clip_id
         return draft
 
-    def cut_early(self, face_track: AnalysedFaceTrack, window: Candidate) -> None:
-        """Cut a window as soon as it is accepted, to avoid decoding its frames a second time.
+    def extract_early(self, face_track: AnalysedFaceTrack, window: Candidate) -> None:
+        """Extract a window as soon as it is accepted, to avoid decoding its frames a second time.
 
         The measures have just decoded these frames. If the segment does not fit into memory, they would be evicted before
-        :meth:`cut` is called.
+        :meth:`extract` is called.
         """
         assert self._readers.current is not None
         reader = self._readers.current.reader
@@ -112,15 +112,15 @@ class SampleCutter:
             or reader.has_cached(segment_frames)
         ):
             return
-        # If the window was not decoded at all, cutting it later costs no more than cutting it now.
+        # If the window was not decoded at all, extracting it later costs no more than extracting it now.
         if not reader.has_cached(_get_source_frames(face_track, window)[:1]):
             return
         window = replace(window, statistics={**face_track.statistics, **window.statistics})
 
-        # If an earlier build has this sample's video, `cut` reuses it, and an early draft would save nothing.
+        # If an earlier build has this sample's video, `extract` reuses it, and an early draft would save nothing.
         if self._videos is None or not self._videos.has(self._get_video_key(face_track, window)):
             reader.plan_windows(_get_source_frames(face_track, window))
-            # An error here would fail the whole input video. `cut` will hit it again, and there it fails only this
+            # An error here would fail the whole input video. `extract` will hit it again, and there it fails only this
             # window.
             with suppress(Exception):
                 draft = self._make_draft(self._clip, face_track, window, self._clock, None)
@@ -129,7 +129,7 @@ class SampleCutter:
     def _find_token_source(self, chosen: ChosenWindow, draft: Draft) -> ChosenWindow:
         """Return the sample whose face tokens ``chosen`` should use, which may be ``chosen`` itself.
 
-        This is the first sample with open eyes that was cut from the same face track and shot. Until there is one, the
+        This is the first sample with open eyes that was extracted from the same face track and shot. Until there is one, the
         first sample with closed eyes is used.
         """
         assert chosen.face_track.followed is not None
@@ -149,11 +149,11 @@ class SampleCutter:
         clock: StepClock,
         videos: SampleVideoCache | None,
     ) -> Draft:
-        """Cut ``window`` into a draft, and add the exported clip if there is an export."""
+        """Extract ``window`` as a draft, and add the exported clip if there is an export."""
         assert self._tools is not None
         probed = face_track.segment.probed
         reader = self._readers.get_frame_reader(probed)
-        draft = cut_draft(
+        draft = extract_draft(
             clip,
             window,
             reader,
@@ -168,17 +168,17 @@ class SampleCutter:
         return draft if self._export is None else self._export(draft, probed, reader, clock)
 
     def _pop_early_draft(self, chosen: ChosenWindow) -> Draft | None:
-        """Remove and return the draft that :meth:`cut_early` made for ``chosen``, or return None if there is none."""
+        """Remove and return the draft that :meth:`extract_early` made for ``chosen``, or return None if there is none."""
         clip = chosen.clip
         face_track = chosen.face_track
         window = chosen.window
-        # A reviewer's cut may have a different crop, so it never uses an early draft.
+        # A reviewer's trim may have a different crop, so it never uses an early draft.
         if (
-            CUT_COLUMN in window.texts
+            TRIM_COLUMN in window.texts
             or (draft := self._early_drafts.pop((face_track, window.start, window.stop), None)) is None
         ):
             return None
-        # The sample's final ids were not yet known when the draft was cut.
+        # The sample's final ids were not yet known when the draft was extracted.
         draft.meta.update(clip_id=clip.clip_id, person_id=clip.person_id)
         if clip.may_show is not None:
             draft.meta["may_show"] = clip.may_show

@@ -40,7 +40,7 @@ class FacelessSpanSkipper:
     If any is skipped, analyse the sub-segments, and then ask :meth:`confirm_clean` whether the result is valid.
 
     Args:
-        cuts: The samples that reviewers have cut by hand. A span that overlaps one is not skipped, because such a sample
+        trims: The samples that reviewers have trimmed by hand. A span that overlaps one is not skipped, because such a sample
             needs the shots, the people and the checks for damage and interlacing, like any other.
         is_inspected: Whether an earlier build has found the whole segment free of damage.
 
@@ -58,7 +58,7 @@ class FacelessSpanSkipper:
         config: CurationConfig,
         store: AnalysisStore,
         *,
-        cuts: Sequence[ReviewDecision],
+        trims: Sequence[ReviewDecision],
         is_inspected: bool,
     ) -> None:
         self._store = store
@@ -69,7 +69,7 @@ class FacelessSpanSkipper:
         skipped_by_span = {
             span: replace(subsegment, skip_census=looks_by_span[span])
             for span, subsegment in zip(self._spans, _list_skipped_segments(segment, self._spans), strict=True)
-            if not _overlaps_cut(subsegment, cuts)
+            if not _overlaps_trim(subsegment, trims)
         }
         self.skipped = [*skipped_by_span.values()]
         self.analysed: list[SourceSegment] = []
@@ -131,11 +131,11 @@ def _list_skipped_segments(segment: SourceSegment, spans: Sequence[tuple[int, in
     return [subsegment for subsegment in split_segment(segment, spans) if subsegment.statistics[SKIPPED_KEY]]
 
 
-def _overlaps_cut(segment: SourceSegment, cuts: Sequence[ReviewDecision]) -> bool:
-    """Return whether a reviewer has cut a sample from some of a segment's time."""
-    # The times of a cut count from the file's first frame.
+def _overlaps_trim(segment: SourceSegment, trims: Sequence[ReviewDecision]) -> bool:
+    """Return whether a reviewer has trimmed a sample from some of a segment's time."""
+    # The times of a trim count from the file's first frame.
     start_s, end_s = np.array([segment.sampling.times_s[0], segment.end_s]) - segment.probed.pts_s[0]
-    return any(start_s < t1_s and t0_s < end_s for t0_s, t1_s in (cut.places[0].span_s for cut in cuts))
+    return any(start_s < t1_s and t0_s < end_s for t0_s, t1_s in (trim.places[0].span_s for trim in trims))
 
 
 def _get_damage_key(segment: SourceSegment) -> list[object]:

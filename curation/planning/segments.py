@@ -249,9 +249,9 @@ def _split_rows(rows: pa.RecordBatch, segment_counts: NDArray[np.int64], segment
     for t0_s, t1_s, count in zip(
         rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), segment_counts.tolist(), strict=True
     ):
-        cut_times_s = [round(t0_s + number * segment_s, 6) for number in range(1, count)]
-        starts += [t0_s, *cut_times_s]
-        ends += [*cut_times_s, t1_s]
+        split_times_s = [round(t0_s + number * segment_s, 6) for number in range(1, count)]
+        starts += [t0_s, *split_times_s]
+        ends += [*split_times_s, t1_s]
 
     segments = rows.take(np.repeat(np.arange(len(rows)), segment_counts))
     # A segment may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a

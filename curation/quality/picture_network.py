@@ -27,7 +27,7 @@ MOUTH_CORNER_INDICES = list(MOUTH_CORNERS)
 """The landmarks of the corners of the mouth."""
 
 
-def cut_patch(image: np.ndarray, centre: np.ndarray, scale: float) -> np.ndarray:
+def crop_patch(image: np.ndarray, centre: np.ndarray, scale: float) -> np.ndarray:
     """Return a grey patch of an image as float32 ``[112, 112]``. The patch is shifted so that it lies inside the image.
 
     Args:
@@ -57,7 +57,7 @@ def normalise_patch(patch: np.ndarray) -> np.ndarray:
 
 
 def run_quality_model(weights: Mapping[str, np.ndarray], patch: np.ndarray) -> np.ndarray:
-    """Run the model on one grey patch from :func:`cut_patch`.
+    """Run the model on one grey patch from :func:`crop_patch`.
 
     Args:
         weights: The parameters by their names in the ``nn.Sequential`` that was trained. Modules 0, 2, 4 and 6 are

@@ -31,7 +31,7 @@ from faceloom.curation.planning.segments import split_long_videos
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import list_replaced_ids
-from faceloom.shards.format.ledger_columns import TRIED_CUTS_COLUMN
+from faceloom.shards.format.ledger_columns import TRIED_TRIMS_COLUMN
 from faceloom.shards.repair.damage import BlockRemains, list_other_ids, read_remains
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.sources import MovedSources, hash_sources
@@ -57,27 +57,27 @@ class DamagedBlock:
     replaced: frozenset[str]
     clips: list[Clip]
 
-    def list_cuts(self, root: Path) -> Iterator[tuple[str, list[ReviewDecision]]]:
-        """Yield the id of each entry that was curated with reviewers' manual cuts, together with those cuts.
+    def list_trims(self, root: Path) -> Iterator[tuple[str, list[ReviewDecision]]]:
+        """Yield the id of each entry that was curated with reviewers' manual trims, together with those trims.
 
         The ids are given without their revision. Nothing is yielded if the block's ledger fragment is lost.
         """
-        if (rows := self.remains.rows) is None or TRIED_CUTS_COLUMN not in rows.column_names:
+        if (rows := self.remains.rows) is None or TRIED_TRIMS_COLUMN not in rows.column_names:
             return
 
-        # The column holds a JSON object whose keys are the ids of the review decisions. A cut may name time spans
-        # (``places``) in several sources, so it is split into one cut for each place in the entry's own source.
-        tried_cuts_by_clip = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS_COLUMN].to_pylist(), strict=True))
+        # The column holds a JSON object whose keys are the ids of the review decisions. A trim may name time spans
+        # (``places``) in several sources, so it is split into one trim for each place in the entry's own source.
+        tried_trims_by_clip = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_TRIMS_COLUMN].to_pylist(), strict=True))
         decisions = {decision.id: decision for decision in read_decisions(root)}
         for clip in self.clips:
-            cuts = [
-                cut.model_copy(update={"places": (place,)})
-                for cut in filter(None, map(decisions.get, json.loads(tried_cuts_by_clip.get(clip.clip_id) or "{}")))
-                for place in cut.places
+            trims = [
+                trim.model_copy(update={"places": (place,)})
+                for trim in filter(None, map(decisions.get, json.loads(tried_trims_by_clip.get(clip.clip_id) or "{}")))
+                for place in trim.places
                 if (place.dataset, place.source) == (clip.dataset, clip.source_key)
             ]
-            if cuts:
-                yield replace(clip, revision=None).clip_id, cuts
+            if trims:
+                yield replace(clip, revision=None).clip_id, trims
 
     def find_missing_sources(self) -> set[str]:
         """Return the sources that are known to have given samples but whose files are missing. This needs no rebuilding."""

@@ -153,10 +153,10 @@ class _RepairRunner(Runner):
         report: Callable[[Progress], None],
         blocks: Mapping[int, DamagedBlock],
     ) -> None:
-        # Apply the reviewers' manual cuts with which the entries were first curated. The runner takes these as part of
+        # Apply the reviewers' manual trims with which the entries were first curated. The runner takes these as part of
         # an earlier build's analysis, which is otherwise empty here.
-        cuts = dict(chain.from_iterable(block.list_cuts(plan.out) for block in blocks.values()))
-        super().__init__(plan, sizes, report, ReusableAnalysis.from_cuts(cuts) if cuts else None)
+        trims = dict(chain.from_iterable(block.list_trims(plan.out) for block in blocks.values()))
+        super().__init__(plan, sizes, report, ReusableAnalysis.from_trims(trims) if trims else None)
         self._root = plan.out
         self._damaged = blocks
 

@@ -21,7 +21,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import list_statistics
 from faceloom.curation.rules.table import list_rules
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
 """The outcome names. :attr:`Decisions.outcome` holds indices into this tuple.
@@ -98,13 +98,13 @@ def read_recorded_decisions(ledger: pa.Table, config: CurationConfig | None = No
     )
 
 
-def mask_reviewer_cuts(
+def mask_reviewer_trims(
     statistics: Mapping[str, npt.NDArray[np.float64]], ledger: pa.Table
 ) -> Mapping[str, npt.NDArray[np.float64]]:
-    """Return the statistics with NaN in the rows of samples that a reviewer cut by hand, so that those fail no rule."""
-    if CUT_COLUMN not in ledger.column_names or ledger[CUT_COLUMN].null_count == len(ledger):
+    """Return the statistics with NaN in the rows of samples that a reviewer trimmed by hand, so that those fail no rule."""
+    if TRIM_COLUMN not in ledger.column_names or ledger[TRIM_COLUMN].null_count == len(ledger):
         return statistics
-    return {name: np.where(ledger[CUT_COLUMN].is_valid(), np.nan, values) for name, values in statistics.items()}
+    return {name: np.where(ledger[TRIM_COLUMN].is_valid(), np.nan, values) for name, values in statistics.items()}
 
 
 def redecide(

@@ -2,7 +2,7 @@
 
 This package chooses the windows and their crops, and records which rule rejected the remaining footage. Start with
 ``every_second.py``. ``tiles.py`` places the windows, ``trial.py`` and ``window_judge.py`` check them, ``framing.py``
-crops them, and ``cuts.py`` adds the windows that reviewers have chosen by hand.
+crops them, and ``trims.py`` adds the windows that reviewers have chosen by hand.
 
 The modules of this package share these terms:
 
@@ -14,6 +14,6 @@ The modules of this package share these terms:
 - The *census* is the sparse face detection that precedes tracking. A *panel* is one rectangle of a split screen.
 - The *store* caches a video's analysis. Selection can be repeated from it alone, without the footage. The result of a
   measure is then *guessed* if it is not stored.
-- A *cut* is a reviewer's decision that some time span of one face, its *place*, should be a sample.
+- A *trim* is a reviewer's decision that some time span of one face, its *place*, should be a sample.
 - A *signature* is a fingerprint for finding duplicate footage.
 """

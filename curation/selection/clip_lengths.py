@@ -1,6 +1,6 @@
 """Convert between the lengths of exported clips and the lengths of windows.
 
-A clip has one of the lengths ``export.frames``, at the frame rate ``export.fps`` of the trainer's model. It is cut from
+A clip has one of the lengths ``export.frames``, at the frame rate ``export.fps`` of the trainer's model. It is extracted from
 a window, whose frames are at the analysis rate ``video.fps``.
 """
 

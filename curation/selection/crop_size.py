@@ -102,7 +102,7 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
     subject = framed.subject
     max_upscale = config.crop.max_upscale
     # Skip the sizes in which the head is so large that no crop around it could exceed the limit. ``core_box`` is the
-    # part of the head that no crop should cut, in source pixels.
+    # part of the head that every crop should include, in source pixels.
     sizes = [
         (w, h)
         for w, h in export.all_sizes

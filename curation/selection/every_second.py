@@ -43,10 +43,10 @@ class TiledFaceTrack:
     tiling: Tiling
     signature: Signature | None = None
     unmeasured_spans: Sequence[UnmeasuredSpan] = ()
-    cuts: Sequence[Candidate] = ()
-    """The windows that reviewers have cut by hand."""
+    trims: Sequence[Candidate] = ()
+    """The windows that reviewers have trimmed by hand."""
     displaced: frozenset[int] = frozenset()
-    """The start frames of the windows in ``tiling`` that had to make way for a reviewer's cut."""
+    """The start frames of the windows in ``tiling`` that had to make way for a reviewer's trim."""
 
 
 def tile_shot(
@@ -173,7 +173,7 @@ def _select_within_limits(
     """Return the windows that become samples, each with its face track, in chronological order.
 
     If ``window.most`` or ``window.per_minute`` limits their number, the windows with the most motion are chosen.
-    Reviewers' cuts are added regardless of these limits, and the windows that they displace are then left out.
+    Reviewers' trims are added regardless of these limits, and the windows that they displace are then left out.
     """
     passing = [(tiled, window) for tiled in face_tracks for window in tiled.tiling.windows]
     counts_by_minute: Counter[int] = Counter()
@@ -185,7 +185,7 @@ def _select_within_limits(
             selected.append((tiled, window))
 
     selected = [(tiled, window) for tiled, window in selected if window.start not in tiled.displaced]
-    selected += [(tiled, window) for tiled in face_tracks for window in tiled.cuts]
+    selected += [(tiled, window) for tiled in face_tracks for window in tiled.trims]
     return sorted(
         selected, key=lambda pair: (pair[0].face_track.frame_time_s(pair[1].start), pair[0].face_track.number)
     )
@@ -278,10 +278,10 @@ def _list_frame_causes(
         num_frames = window.stop - window.start
         causes[window.start : window.stop] = [None if window.start in tiled.displaced else window_cause] * num_frames
 
-    # Frames that a reviewer's cut shares with a neighbouring sample stay with that neighbour.
-    for cut in tiled.cuts:
-        cut_frames = slice(cut.start, cut.stop)
-        causes[cut_frames] = [
-            frame_cause if isinstance(frame_cause, Candidate) else cut for frame_cause in causes[cut_frames]
+    # Frames that a reviewer's trim shares with a neighbouring sample stay with that neighbour.
+    for trim in tiled.trims:
+        trim_frames = slice(trim.start, trim.stop)
+        causes[trim_frames] = [
+            frame_cause if isinstance(frame_cause, Candidate) else trim for frame_cause in causes[trim_frames]
         ]
     return causes

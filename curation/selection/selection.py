@@ -57,8 +57,8 @@ class WindowSelection:
     may_show_several: bool = False
     """Whether the video may show several people, side by side or in turn."""
     unmeasured_spans: Sequence[UnmeasuredSpan] = ()
-    tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
-    """For the id of each cut that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
+    tried_trims: Mapping[str, str | None] = field(default_factory=dict)
+    """For the id of each trim that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
 
 
 def narrow_clip_to_window(clip: Clip, window: Candidate, sampling: Sampling, zero_s: float) -> Clip:

@@ -31,7 +31,7 @@ MEASURED_STEP = 12
 _OCCLUSION_RULE = "cover_on_face"
 """This rule reports how long the face is covered, so the next attempt can start as soon as the occlusion ends."""
 _MAX_PAUSE_SHIFT_S = 2.0
-"""The longest delay of a window that is accepted to avoid cutting through a spoken word."""
+"""The longest delay of a window that is accepted to avoid splitting a spoken word."""
 _LONG_SHOT_SHIFT_S = 1.0
 """In a long shot, a window may be delayed this much to reach a pause, even if that wastes footage."""
 _LONG_SHOT_WINDOWS = 6
@@ -437,7 +437,7 @@ def _make_window_rejection(judge: WindowJudge, rule: Rejected, window: Candidate
     return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
 
 
-def count_cut_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarray) -> np.ndarray:
+def count_split_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarray) -> np.ndarray:
     """Return how many of a clip's two ends (0, 1 or 2) fall inside a word, for each possible start time.
 
     Args:
@@ -452,7 +452,7 @@ def count_cut_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarr
 
 
 def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
-    """Delay ``window`` by up to ``max_shift`` frames, so that its exported clip cuts through as few words as possible.
+    """Delay ``window`` by up to ``max_shift`` frames, so that its exported clip splits as few words as possible.
 
     The delay is at most :data:`_MAX_PAUSE_SHIFT_S`. The window is returned unchanged if ``export.seconds`` is 0, if the
     word timings are unknown, or if the delayed window fails a rule.
@@ -462,7 +462,7 @@ def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift
     if not (judge.config.export.seconds and max_shift) or (word_times := judge.get_word_spans(window)) is None:
         return window
     start_times_s = sampling.times_s[window.start : window.start + max_shift + 1]
-    shift = int(count_cut_words(start_times_s, judge.export_duration_s(window), word_times).argmin())
+    shift = int(count_split_words(start_times_s, judge.export_duration_s(window), word_times).argmin())
     shifted = (
         _check_cheap_rules(judge, shot, (window.start + shift, window.stop + shift), brief=True) if shift else None
     )
@@ -509,13 +509,13 @@ def _shift_past_fault(
             if passes(run_stop - length + shift, length)
         ]
 
-    # Discard shifts that would cut through more words than the window does now.
+    # Discard shifts that would split more words than the window does now.
     if shifts and judge.config.export.seconds and (word_times := judge.get_word_spans(window)) is not None:
-        num_words_cut = count_cut_words(
+        num_split_words = count_split_words(
             judge.tracked_face.sampling.times_s[window.start :][: shifts[0] + 1],
             judge.export_duration_s(window),
             word_times,
         )
-        shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]
+        shifts = [shift for shift in shifts if num_split_words[shift] <= num_split_words[0]]
     shifted = _find_first_passing(judge, shot, window.start + shifts[0], [window.stop + shifts[0]]) if shifts else None
     return (shifted and judge.accept_if_passing(shifted)) or window

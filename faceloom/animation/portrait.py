@@ -96,7 +96,7 @@ class Portrait:
 
     @cached_property
     def face(self) -> NDArray[np.uint8]:
-        """The aligned face, uint8 RGB [512, 512, 3], cut from the canvas as in training and in the release."""
+        """The aligned face, uint8 RGB [512, 512, 3], cropped from the canvas as in training and in the release."""
         return align_face(self.canvas, self.in_canvas(self.record.points[0, :, :2]))
 
     @cached_property
@@ -204,7 +204,7 @@ def _choose_crop(record: LandmarkRecord, face_height: float, config: PortraitCon
         if not config.keep_look or abs(release_window.w - record.width) <= 2:
             return release_window, False
         # For a narrow image, stitching only removes the bars, and there is no seam. For a wide one, a centre crop may
-        # cut off the hair, so place the window around the face.
+        # lose the hair, so place the window around the face.
         return (release_window if release_window.pad_share else _place_window(record, record.height)), True
 
     # From here on, the model sees a crop around the face, which is stitched. ``window_share`` is the face's height as a

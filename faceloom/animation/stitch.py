@@ -1,4 +1,4 @@
-"""Blend generated frames back into the portrait image from which their crop window was cut.
+"""Blend generated frames back into the portrait image from which their crop window was taken.
 
 The frames are feathered at the seams, and their colours can be matched to the image there, which hides the model's
 colour shift.

@@ -1,7 +1,7 @@
 """Calibrate the thresholds of a dataset's rules, for ``faceloom calibrate``.
 
 A calibration shows the distribution of each statistic, scores the rules against a person's reviews, and proposes other
-thresholds. A *cut* is a proposed value for a limit. The *noise* of a statistic is how much it moves on a motionless
+thresholds. A *cutoff* is a proposed value for a limit. The *noise* of a statistic is how much it moves on a motionless
 face.
 
 Each video of the manifest counts once, with the window that its own row describes. Its further windows are left out,
@@ -83,7 +83,7 @@ class Calibration:
 
     Attributes:
         clips: The number of processed videos on which it is based.
-        cuts: The proposed values, by the dotted names of their settings.
+        cutoffs: The proposed values, by the dotted names of their settings.
         config: The configuration with which the dataset was curated.
         notes: Caveats and hints for the user.
         reasons: The reason for each proposed value, by the name of its setting.
@@ -93,21 +93,21 @@ class Calibration:
 
     clips: int
     statistics: tuple[StatisticDistribution, ...]
-    cuts: Mapping[str, float]
+    cutoffs: Mapping[str, float]
     config: CurationConfig
     notes: tuple[str, ...]
     reasons: Mapping[str, str] = field(default_factory=dict)
     scores: tuple[RuleScore, ...] = ()
     reviewed: tuple[Judged, ...] = ()
     empty_message: str = ""
-    """The explanation to show if ``cuts`` is empty."""
+    """The explanation to show if ``cutoffs`` is empty."""
     num_without_rule: int = 0
     """The number of samples that a table of reviews calls wrongly kept, without naming the rule that should reject them."""
 
     def fragment(self) -> dict[str, Any]:
         """Return the proposed settings, nested as in a configuration file."""
         tree: dict[str, Any] = {}
-        for path, value in self.cuts.items():
+        for path, value in self.cutoffs.items():
             set_leaf(tree, path, value)
         return {"curate": tree}
 
@@ -172,10 +172,10 @@ def calibrate(
     if angle_names:
         notes.append(describe_omitted_angles(int(is_older[is_counted].sum()), len(ledger)))
     if quantile is not None:
-        cuts = _collect_cuts(calibrated)
-        reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
+        cutoffs = _collect_cutoffs(calibrated)
+        reasons = dict.fromkeys(cutoffs, _QUANTILE_REASON)
         return Calibration(
-            len(ledger), calibrated, cuts, config, tuple(notes), reasons, empty_message=_NO_VARIATION_MESSAGE
+            len(ledger), calibrated, cutoffs, config, tuple(notes), reasons, empty_message=_NO_VARIATION_MESSAGE
         )
 
     # Without a quantile, propose limits from the reviews and from the noise. In a spot check, a reviewer marks randomly
@@ -246,21 +246,25 @@ def _calibrate_statistic(
         len(values),
         dict(zip(PERCENTILES, map(float, percentiles), strict=True)),
         tuple(
-            (limit, limit.pass_share(values), limit.cut(values, quantile) if limit.setting and quantile else None)
+            (
+                limit,
+                limit.pass_share(values),
+                limit.propose_cutoff(values, quantile) if limit.setting and quantile else None,
+            )
             for limit in statistic_limits
         ),
     )
 
 
-def _collect_cuts(calibrated: Sequence[StatisticDistribution]) -> dict[str, float]:
+def _collect_cutoffs(calibrated: Sequence[StatisticDistribution]) -> dict[str, float]:
     """Return the proposed value of each setting. If a setting limits several statistics, take the most lenient value."""
-    cuts: dict[str, float] = {}
+    cutoffs: dict[str, float] = {}
     for row in calibrated:
-        for limit, _, cut in row.limits:
-            if limit.setting is not None and cut is not None:
-                previous_cut = cuts.get(limit.setting, cut)
-                cuts[limit.setting] = max(previous_cut, cut) if limit.at_most else min(previous_cut, cut)
-    return cuts
+        for limit, _, cutoff in row.limits:
+            if limit.setting is not None and cutoff is not None:
+                previous_cutoff = cutoffs.get(limit.setting, cutoff)
+                cutoffs[limit.setting] = max(previous_cutoff, cutoff) if limit.at_most else min(previous_cutoff, cutoff)
+    return cutoffs
 
 
 def _iter_coverage_notes(

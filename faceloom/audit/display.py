@@ -26,7 +26,7 @@ from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.statistics import list_statistics
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import LEDGER_FOLDER, block_name
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.format.source_identity import format_video_time
 
 if TYPE_CHECKING:
@@ -277,8 +277,8 @@ def _iter_video_facts(story: RowExplanation, config: CurationConfig | None) -> I
     # Put the reason into words only if the rejecting rule is among the current rules and has a value.
     if any(rule_check.rule == outcome["rule"] for rule_check in story.rules) and outcome["value"] is not None:
         yield "reason", describe_rejection({**clip, **outcome, "stretches": story.stretches}, config)
-    if cut_id := clip.get(CUT_COLUMN):
-        yield "cut by", f"a reviewer, so no filter applies (decision {cut_id})"
+    if trim_id := clip.get(TRIM_COLUMN):
+        yield "cut by", f"a reviewer, so no filter applies (decision {trim_id})"
     if revision := clip.get("revision"):
         yield "revision", f"{revision}: the video was processed again, which replaced its earlier results"
 

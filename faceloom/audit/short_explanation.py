@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import escape_positional, format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.record_types import Stretch
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.format.source_identity import format_video_time
 
 _MAX_LISTED_STRETCHES = 10
@@ -165,15 +165,15 @@ def _describe_stretch(stretch: Stretch, story: RowExplanation, config: CurationC
     if outcome != "kept":
         return f"{outcome}: {describe_stretch_outcome(stretch, config)}"
 
-    # `CUT_COLUMN` is set if a reviewer cut this row's sample by hand. `story.export` has a note if the clips that the
+    # `TRIM_COLUMN` is set if a reviewer trimmed this row's sample by hand. `story.export` has a note if the clips that the
     # build exported for another trainer lack this sample, or are alone in having it.
-    cut_note = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
+    trim_note = ", cut by a reviewer" * bool(story.clip.get(TRIM_COLUMN) and sample == story.clip["clip_id"])
     left_out_reason = story.left_out.get(sample)
     if export_note := story.export.get(sample):
         return (
-            f"kept as sample {sample}{cut_note}" + f"; {left_out_reason}" * bool(left_out_reason) + f"; {export_note}"
+            f"kept as sample {sample}{trim_note}" + f"; {left_out_reason}" * bool(left_out_reason) + f"; {export_note}"
         )
-    return f"kept as sample {sample}{cut_note}" + f"; excluded from exports and training: {left_out_reason}" * bool(
+    return f"kept as sample {sample}{trim_note}" + f"; excluded from exports and training: {left_out_reason}" * bool(
         left_out_reason
     )
 

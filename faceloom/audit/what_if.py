@@ -36,7 +36,7 @@ from faceloom.curation.rules.redecide import (
     REJECTED,
     UNKNOWN,
     Decisions,
-    mask_reviewer_cuts,
+    mask_reviewer_trims,
     read_recorded_decisions,
     redecide,
     statistic_columns,
@@ -51,7 +51,7 @@ from faceloom.shards.contents.batches import NameFactorizer
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, TRIM_COLUMN
 from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]
@@ -226,7 +226,7 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
         "value",
         "threshold",
         "leap_marks",
-        CUT_COLUMN,
+        TRIM_COLUMN,
         MADE_BY_COLUMN,
         *sorted(statistics),
     ]
@@ -320,8 +320,8 @@ class WhatIfEvaluator:
             UNKNOWN
         )
 
-        # Samples that a reviewer cut by hand are exempt from the rules, so their statistics are hidden.
-        now = redecide(mask_reviewer_cuts(valid_statistics, batch), base_outcomes, config)
+        # Samples that a reviewer trimmed by hand are exempt from the rules, so their statistics are hidden.
+        now = redecide(mask_reviewer_trims(valid_statistics, batch), base_outcomes, config)
 
         # Record what `finish` needs.
         self._is_recorded |= [name in statistics for name in self._names]

@@ -4,7 +4,7 @@ from faceloom import add_ons
 from faceloom.builder.request import BuildRequest
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.config import CurationConfig
-from faceloom.shards.dataset import PRECUT_FOLDER
+from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
 from faceloom.shards.format.export_origin import has_export_beside
 from faceloom.storage.whole_files import file_names
 
@@ -16,7 +16,7 @@ def open_export(request: BuildRequest, config: CurationConfig) -> "add_ons.Build
         UserError: If the options of the export are invalid, or conflict with the dataset or the existing export.
     """
     is_requested = request.target is not None or request.stills
-    if is_requested or has_export_beside(request.dataset) or file_names(request.dataset / PRECUT_FOLDER):
+    if is_requested or has_export_beside(request.dataset) or file_names(request.dataset / EARLY_CLIPS_FOLDER):
         return add_ons.BuildExport(request, config)
     return None
 

@@ -28,7 +28,7 @@ class BuildStep(Enum):
     CURATE = "curating"
     CATALOGUE = "extending the catalogue"
     DECISIONS = "bringing in review decisions"
-    CUTS = "making the cuts from the review"
+    TRIMS = "making the cuts from the review"
     TRANSCRIPTS = "updating the transcripts"
     SEARCH = "extending the vectors for search"
     NEIGHBOURS = "reading the files beside the videos"

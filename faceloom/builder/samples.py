@@ -23,10 +23,10 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.sources.listing import is_given_manifest, list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.finish import FlowTools
-from faceloom.curation.cutting.own_networks import CustomFaceEncoder, CustomFlowEstimator, FaceNetwork, FlowNetwork
-from faceloom.curation.cutting.shared_tokens import EncodedFields, SharedTokens
 from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.extraction.finish import FlowTools
+from faceloom.curation.extraction.own_networks import CustomFaceEncoder, CustomFlowEstimator, FaceNetwork, FlowNetwork
+from faceloom.curation.extraction.shared_tokens import EncodedFields, SharedTokens
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, open_manifest
 from faceloom.curation.manifest.survey import use_listing_cache

@@ -163,7 +163,7 @@ class SampleCaptioningWork:
 
         They are sorted by source file, so that each file is fetched once.
         """
-        # Here, a source is the video that a sample was cut from. It is found through the sample's row in the ledger.
+        # Here, a source is the video that a sample was extracted from. It is found through the sample's row in the ledger.
         rows = LedgerTable(self._root, [block]).find((sample.clip_id for sample in samples), COLUMNS)
         sources = finder.find([rows[sample.clip_id] for sample in samples], [block] * len(samples))
         entries = zip(samples, sources, describe_samples(self._root, block, samples, self._view), strict=True)

@@ -42,7 +42,7 @@ class _RateLimitGate:
     The thread that pauses holds a lock, which the others need before they send a request.
 
     Args:
-        stopping: An event that cuts a pause short.
+        stopping: An event that ends a pause early.
     """
 
     def __init__(self, stopping: threading.Event) -> None:
@@ -96,7 +96,7 @@ class ChatEndpoint:
     Args:
         url: The base URL, without ``/chat/completions``.
         key: The API key, or None to send none.
-        limits: Ascending limits on the tokens of an answer. An answer that is cut off is requested again with the next
+        limits: Ascending limits on the tokens of an answer. An answer that is truncated is requested again with the next
             one.
     """
 
@@ -122,7 +122,7 @@ class ChatEndpoint:
             content: The parts of the message, in OpenAI's format.
 
         Returns:
-            The answer and None, or an empty text and the highest token limit if even that cut the answer off.
+            The answer and None, or an empty text and the highest token limit if even that truncated the answer.
 
         Raises:
             UserError: If the model refuses, or if there is no answer after a few attempts. The message gives the reason.
@@ -130,7 +130,7 @@ class ChatEndpoint:
         exceeded_limit = None
         for limit in self._token_limits:
             try:
-                answer, is_cut_off = self._request_with_retries(content, limit)
+                answer, is_truncated = self._request_with_retries(content, limit)
             except UserError as error:
                 if exceeded_limit is None or str(error).startswith(REFUSAL_MESSAGE_PREFIX):
                     raise
@@ -138,14 +138,14 @@ class ChatEndpoint:
                     f"the answer was cut off at {exceeded_limit} tokens, and a retry with {limit} tokens failed: "
                     f"{error}"
                 ) from None
-            if not is_cut_off:
+            if not is_truncated:
                 self._token_limits = tuple(token_limit for token_limit in self._token_limits if token_limit >= limit)
                 return answer, None
             exceeded_limit = limit
         return "", exceeded_limit
 
     def _request_with_retries(self, content: list[dict[str, Any]], limit: int) -> tuple[str, bool]:
-        """Request an answer with one token limit, and return its text and whether it was cut off.
+        """Request an answer with one token limit, and return its text and whether it was truncated.
 
         The request is repeated after a rejected option, a rate limit or a transient error.
         """
@@ -249,7 +249,7 @@ def _sleep_before_retry(retry: Retry, response: requests.Response | None) -> Non
 
 
 def _parse_completion(completion: Any) -> tuple[str, bool]:
-    """Return the text of a chat completion, and whether the token limit cut it off.
+    """Return the text of a chat completion, and whether the token limit truncated it.
 
     Raises:
         UserError: If the model refused, if a content filter intervened, or if the server aborted the answer.

@@ -75,14 +75,15 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
             ).to(device, vlm.dtype)
             tokens = vlm.generate(**inputs, do_sample=False, max_new_tokens=token_limit)
         answer_tokens = tokens[0, inputs["input_ids"].shape[1] :].tolist()
-        is_cut_off = len(answer_tokens) >= token_limit and answer_tokens[-1] not in eos_token_ids
+        is_truncated = len(answer_tokens) >= token_limit and answer_tokens[-1] not in eos_token_ids
         # Remove the reasoning before decoding. If its end marker is a special token, the decoded text will not show it.
         while end_of_reasoning_id in answer_tokens:
             del answer_tokens[: answer_tokens.index(end_of_reasoning_id) + 1]
 
-        # This strips markup, and raises `UserError` if the answer is cut off, empty or a refusal.
+        # This strips markup, and raises `UserError` if the answer is truncated, empty or a refusal.
         return caption_in(
-            processor.decode(answer_tokens, skip_special_tokens=True), cut_at=token_limit if is_cut_off else None
+            processor.decode(answer_tokens, skip_special_tokens=True),
+            truncated_at=token_limit if is_truncated else None,
         )
 
     # The source records the prompt, because an interrupted `--replace` resumes only with the same one.

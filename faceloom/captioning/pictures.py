@@ -1,6 +1,6 @@
 """Read the frames that the captioning model sees of a clip.
 
-They should match the exported clip, which has not been cut yet. So they come from the source video if the stored sample
+They should match the exported clip, which has not been extracted yet. So they come from the source video if the stored sample
 lacks some of its crop or time span.
 
 In a sample's ``meta.json``, ``valid_x0x1`` is the range of columns that are not black padding. A *probe* holds the
@@ -57,7 +57,7 @@ class _SourceFrameReader:
         with self._lock:
             self._opener = self._opener or SourceOpener(view.storage, _NUM_CACHED_SOURCES)
             with self._opener.open(source) as (source_probe, _):
-                # Take the time span from which the clip is cut, which may be longer than the sample. Read the source as
+                # Take the time span from which the clip is extracted, which may be longer than the sample. Read the source as
                 # curation did, with the same deinterlacing and frame size.
                 window_meta = align_meta_times(view.extend_meta(meta), source_probe)
                 curated_probe = match_curated_format(source_probe, window_meta)

@@ -84,14 +84,14 @@ def of_model(
         url: The base URL, without ``/chat/completions``.
         key: The API key, which is sent only to that URL, or None.
         at_once: The number of concurrent requests.
-        max_tokens: The maximum length of an answer. By default, an answer that is cut off is requested again with more
+        max_tokens: The maximum length of an answer. By default, an answer that is truncated is requested again with more
             tokens.
     """
     endpoint = ChatEndpoint(url, model, key, (max_tokens,) if max_tokens else TOKEN_LIMITS)
 
     def caption_sample(sample: Sample) -> str:
-        answer, cut_at = endpoint.ask(_make_message_content(pictures_of(sample), sample.question(prompt)))
-        return caption_in(answer, cut_at=cut_at)
+        answer, truncated_at = endpoint.ask(_make_message_content(pictures_of(sample), sample.question(prompt)))
+        return caption_in(answer, truncated_at=truncated_at)
 
     return CaptionSource(model, caption_sample, at_once, prompt, endpoint.stopping)
 
@@ -128,18 +128,18 @@ def sample_frames_evenly(frames: np.ndarray) -> np.ndarray:
     return np.asarray(frames[np.linspace(0, len(frames) - 1, _NUM_FRAMES).round().astype(int)])
 
 
-def caption_in(answer: str, *, cut_at: int | None = None) -> str:
+def caption_in(answer: str, *, truncated_at: int | None = None) -> str:
     """Extract the caption from a model's answer: the text after any reasoning, on one line and without markup.
 
     Args:
-        cut_at: The token limit, if it cut the answer off.
+        truncated_at: The token limit, if it truncated the answer.
 
     Raises:
         UserError: If the answer is unfinished, empty or a refusal.
     """
     remedy = "raise --max-tokens, or use a model that does not reason"
-    if cut_at is not None:
-        raise UserError(f"the answer was cut off at the limit of {cut_at} tokens; {remedy}")
+    if truncated_at is not None:
+        raise UserError(f"the answer was cut off at the limit of {truncated_at} tokens; {remedy}")
     caption = unwrap_reply(answer)
     if _REASONING_START_PATTERN.search(caption):
         raise UserError(f"the answer ends in the middle of the model's reasoning; {remedy}")

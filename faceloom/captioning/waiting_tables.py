@@ -33,7 +33,7 @@ def check_caption_tables(dataset: Path, uses: Sequence[TableUse], num_blocks: in
 def _describe_waiting_captions(dataset: Path, table: Path | None, blocks: range) -> str | None:
     """Say how many samples in ``blocks`` a table has, or may have, a caption for. Return None if there are none.
 
-    Samples that have a caption from any table already, such as those of a reviewer's cut, do not count.
+    Samples that have a caption from any table already, such as those of a reviewer's trim, do not count.
 
     Args:
         table: The path of the table, or None if that is unknown.

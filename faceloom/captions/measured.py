@@ -58,7 +58,7 @@ class FaceMotion(NamedTuple):
         return cls(points, blendshapes, pose, float(meta["fps"]))
 
     def first(self, frames: int) -> "FaceMotion":
-        """Return the motion cut down to the given number of frames from its start."""
+        """Return the motion truncated to the given number of frames from its start."""
         return FaceMotion(self.points_px[:frames], self.blendshapes[:frames], self.pose[:frames], self.fps)
 
     @property

@@ -140,7 +140,7 @@ def export_clips(
     from faceloom.exports.plan import prepare
     from faceloom.exports.refusal_cleanup import remove_export_on_refusal
     from faceloom.exports.registry import TARGETS
-    from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
+    from faceloom.exports.runner import ExportRunner, describe_export, finish_without_extracting
     from faceloom.exports.storage import ExportSettings
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
@@ -183,7 +183,7 @@ def export_clips(
         plan = prepare(dataset_root, out, trainer, options)
 
         # If no clip has to be cut from its source, the export is completed here, without a cluster.
-        if not finish_without_cutting(plan):
+        if not finish_without_extracting(plan):
             resources = connect(address, describe_export(plan))
             log_path = logs.default_file(out, "export")
             with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report_progress:

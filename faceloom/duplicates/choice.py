@@ -3,7 +3,7 @@
 The samples of two copies need not begin at the same moment, so their time spans are compared. A sample is left out if
 better sources show all of it, and their filters have rejected less than half of it.
 
-All times here are counted in looks. A *seam* is where a long video was cut into two segments.
+All times here are counted in looks. A *seam* is where a long video was split into two segments.
 """
 
 from collections import Counter, defaultdict

@@ -9,9 +9,9 @@ samples of that video.
 
 A place has its source's ``dataset`` and key (``source``), the id of the ``sample`` that the reviewer saw, and, if it is
 pinned, the checksum ``file``. A decision's action may ``drop`` or ``keep`` footage, give it a ``caption``, or ``cut`` a
-new sample from it, which replaces the sample at the decision's ``others``. A cut thus moves a sample to other times. A
-place's *origin* (``origin_s``) is the time span that its sample had before any cut. A decision with an origin follows
-that sample through cuts, and does not apply to another sample that a cut moves to the same times.
+new sample from it, which replaces the sample at the decision's ``others``. A trim thus moves a sample to other times. A
+place's *origin* (``origin_s``) is the time span that its sample had before any trim. A decision with an origin follows
+that sample through trims, and does not apply to another sample that a trim moves to the same times.
 """
 
 from collections import defaultdict
@@ -108,12 +108,12 @@ class DecisionTracer:
         self._copies = defaultdict[FaceSpan, list[_PlaceCopy]](list)
         for place, copy in self._search():
             self._copies[place].append(copy)
-        self._carried_cuts = defaultdict[str, list[tuple[FaceSpan, _PlaceCopy]]](list)
-        """The place of each cut that is carried over, with its copy, by the checksum of the reviewed video."""
-        for cut in (decision for decision in decisions if decision.action == "cut"):
-            for place in cut.places:
-                for copy in self._list_cut_copies(place, cut):
-                    self._carried_cuts[self._files[place]].append((place, copy))
+        self._carried_trims = defaultdict[str, list[tuple[FaceSpan, _PlaceCopy]]](list)
+        """The place of each trim that is carried over, with its copy, by the checksum of the reviewed video."""
+        for trim in (decision for decision in decisions if decision.action == "cut"):
+            for place in trim.places:
+                for copy in self._list_trim_copies(place, trim):
+                    self._carried_trims[self._files[place]].append((place, copy))
 
     def trace_decision(self, decision: ReviewDecision) -> ReviewDecision:
         """Return ``decision`` with all places that now show its footage. Places in overwritten videos are pinned, and
@@ -160,7 +160,7 @@ class DecisionTracer:
             yield place.model_copy(update={"dataset": dataset, "source": key, "sample": None, "file": None})
 
         if decision.action == "cut":
-            for copy in self._list_cut_copies(place, decision):
+            for copy in self._list_trim_copies(place, decision):
                 yield copy.place.model_copy(update=_widen_span(copy.place.span_s, 0.0))
         else:
             yield from self._trace_into_copies(place, decision)
@@ -169,32 +169,32 @@ class DecisionTracer:
         """Return whether the video that the reviewer saw at ``place`` still has that name."""
         return not place.file and self._renaming.sources.get((place.dataset, place.source)) == self._files[place]
 
-    def _list_cut_copies(self, place: FaceSpan, cut: ReviewDecision) -> list[_PlaceCopy]:
-        """Return the copies of a cut's place to which the cut is carried over.
+    def _list_trim_copies(self, place: FaceSpan, trim: ReviewDecision) -> list[_PlaceCopy]:
+        """Return the copies of a trim's place to which the trim is carried over.
 
-        A cut makes a new sample, which would be duplicated if the cut applied to both the reviewed video and a copy. So
+        A trim makes a new sample, which would be duplicated if the trim applied to both the reviewed video and a copy. So
         it is carried over only if that video is no longer there under its name. The copy must also cover the whole
         place and, if the reviewer chose a crop, have the same framing.
         """
         return [
             copy
             for copy in self._copies[place]
-            if not self._is_unchanged(place) and copy.is_whole and (cut.crop is None or copy.is_framed_alike)
+            if not self._is_unchanged(place) and copy.is_whole and (trim.crop is None or copy.is_framed_alike)
         ]
 
     def _trace_into_copies(self, place: FaceSpan, decision: ReviewDecision) -> Iterator[FaceSpan]:
         """Yield the counterparts in other copies of the place of a drop, a keep or a caption."""
         margin_s = _MARGINS_S.get(decision.action, 0.0)
 
-        # `moves` are the copies to which a cut of this decision's sample is carried over. The decision follows the
+        # `moves` are the copies to which a trim of this decision's sample is carried over. The decision follows the
         # sample there, even if the copy lacks the time span that the reviewer saw when deciding.
         moves = [
             copy
-            for cut_place, copy in self._carried_cuts[self._files[place]]
+            for trim_place, copy in self._carried_trims[self._files[place]]
             if decision.of == "clip"
-            and cut_place.origin_s
-            and is_at_origin(place.origin_s or place.span_s, cut_place.origin_s)
-            and is_same_face(place.face, cut_place.face)
+            and trim_place.origin_s
+            and is_at_origin(place.origin_s or place.span_s, trim_place.origin_s)
+            and is_same_face(place.face, trim_place.face)
         ]
         for move in moves:
             yield move.place.model_copy(update=_widen_span(_shift_span(place.span_s, move.offset_s), margin_s))
@@ -204,15 +204,15 @@ class DecisionTracer:
             if times["t1_s"] == times["t0_s"]:
                 continue
             if place.origin_s == place.span_s:
-                # The reviewer saw a sample that no cut had moved. Give the copy's place its own span as its origin, so
-                # that the decision does not apply to another sample that a cut moves there.
+                # The reviewer saw a sample that no trim had moved. Give the copy's place its own span as its origin, so
+                # that the decision does not apply to another sample that a trim moves there.
                 yield copy.place.model_copy(update={**times, "origin_s": (times["t0_s"], times["t1_s"])})
             elif not place.origin_s or not any(
                 (move.place.dataset, move.place.source) == (copy.place.dataset, copy.place.source)
                 and is_at_origin(move.place.span_s, copy.place.span_s)
                 for move in moves
             ):
-                # No cut puts the sample here in this copy, so the decision means the footage that the reviewer saw.
+                # No trim puts the sample here in this copy, so the decision means the footage that the reviewer saw.
                 yield copy.place.model_copy(update={**times, "origin_s": None})
 
     def _pin_place(self, place: FaceSpan, checksum: str, decision: ReviewDecision) -> Iterator[FaceSpan]:

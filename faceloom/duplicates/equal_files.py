@@ -1,4 +1,4 @@
-"""Match the samples of different datasets that were cut from byte-identical files, whatever the files are called.
+"""Match the samples of different datasets that were extracted from byte-identical files, whatever the files are called.
 
 Equal files do not imply equal samples: two datasets may use different passages of one video, or different people in it.
 So samples are compared by their *place*, which consists of the file, a time span and a face box.
@@ -46,8 +46,8 @@ def read_places(table: SampleTable) -> pa.Table:
 
     Returns:
         A table with ``clip_id``, ``part``, the video's checksum as ``file``, ``t0_s``, ``t1_s`` and ``face``. If
-        ``is_exact`` is false, the sample lies somewhere within that span. ``cut`` joins the ledger's ``t0_s``,
-        ``t1_s``, ``lane`` and ``box`` into one text. Within one file, it recognises a sample that two datasets have cut
+        ``is_exact`` is false, the sample lies somewhere within that span. ``placement`` joins the ledger's ``t0_s``,
+        ``t1_s``, ``lane`` and ``box`` into one text. Within one file, it recognises a sample that two datasets have extracted
         alike, even if its exact place is unknown.
     """
     time_columns = ["t0_s", "t1_s"]
@@ -56,7 +56,7 @@ def read_places(table: SampleTable) -> pa.Table:
     )
 
     # Use the ledger's own times. The table's come from the stretches in one dataset and from `meta.json` in an older
-    # one, so they can differ for the same cut.
+    # one, so they can differ for the same placement.
     ledger_rows = pa.concat_tables(
         [stored_rows.select(["clip_id"])[:0], *table.read_ledger(["clip_id", *time_columns], table.sources.parts)],
         promote_options="default",
@@ -69,7 +69,7 @@ def read_places(table: SampleTable) -> pa.Table:
     }
     spans = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "t0_s", "t1_s", "face"]))
     spans = spans.take(pc.index_in(rows["clip_id"], spans["clip_id"]))
-    cut_texts = (rows[name].cast(pa.string()).fill_null("") for name in ("t0_s", "t1_s", "lane"))
+    placement_texts = (rows[name].cast(pa.string()).fill_null("") for name in ("t0_s", "t1_s", "lane"))
     box_text = pc.binary_join(rows["box"].cast(pa.list_(pa.string())), ",").fill_null("")
     return pa.table(
         {
@@ -80,7 +80,7 @@ def read_places(table: SampleTable) -> pa.Table:
             "t1_s": pc.coalesce(spans["t1_s"], rows["t1_s"], _MAX_TIME_S),
             "face": pc.coalesce(spans["face"].cast(_FACE_TYPE), rows["box"]),
             "is_exact": pc.or_(spans["t0_s"].is_valid(), rows["of_clip"].is_valid()),
-            "cut": pc.binary_join_element_wise(*cut_texts, box_text, " "),
+            "placement": pc.binary_join_element_wise(*placement_texts, box_text, " "),
         }
     )
 
@@ -105,16 +105,18 @@ def mask_shared_places(
     if or_possibly:
         places, others = (with_columns(rows, is_exact=pa.repeat(True, len(rows))) for rows in (places, others))
 
-    # Exact places are compared by their overlap. If either is not exact, only the same cut counts.
+    # Exact places are compared by their overlap. If either is not exact, only the same placement counts.
     is_exact = np.asarray(places["is_exact"], bool)
     duration_s = np.asarray(places["t1_s"]) - np.asarray(places["t0_s"])
     covered_s = _measure_overlap(places, others.filter(others["is_exact"]))
-    cuts, other_cuts = (pc.binary_join_element_wise(rows["file"], rows["cut"], " ") for rows in (places, others))
+    placements, other_placements = (
+        pc.binary_join_element_wise(rows["file"], rows["placement"], " ") for rows in (places, others)
+    )
     is_shared[is_comparable] = np.where(
         is_exact,
         (covered_s > min_fraction * duration_s)
-        | np.asarray(is_among(cuts, other_cuts.filter(pc.invert(others["is_exact"]))), bool),
-        np.asarray(is_among(cuts, other_cuts), bool),
+        | np.asarray(is_among(placements, other_placements.filter(pc.invert(others["is_exact"]))), bool),
+        np.asarray(is_among(placements, other_placements), bool),
     )
     return is_shared
 

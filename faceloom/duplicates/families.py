@@ -1,6 +1,6 @@
 """Turn the results of a search for copies into the rows of ``copies.parquet``, family by family.
 
-Tracks form a *family* if they are connected by alignments, or adjoin where a long source was cut into segments. All
+Tracks form a *family* if they are connected by alignments, or adjoin where a long source was split into segments. All
 tracks of a source that repeats itself are also in one family. Each family is evaluated independently, and is evaluated
 again only if it gets a new track or has a replaced one. That saving applies to large datasets, whose search remembers
 its result. A small one is evaluated as a whole.

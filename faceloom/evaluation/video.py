@@ -42,7 +42,7 @@ _BATCH_SIZE = 16
 _LENGTH_TOLERANCE_S = 0.1
 """A difference in length up to which two videos count as equally long. Low frame rates allow more."""
 _AlignFace = Callable[[Frame, AnyFloats], Frame | None]
-"""A function that cuts the aligned face out of a frame, given its landmarks in px. It returns None if that is impossible.
+"""A function that crops the aligned face from a frame, given its landmarks in px. It returns None if that is impossible.
 """
 
 

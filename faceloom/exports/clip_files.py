@@ -22,7 +22,7 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.exports.clip_ids import ClipIds
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.mirror import OUTCOMES
 from faceloom.exports.outcomes import find_clips, read_outcome_fragments
 from faceloom.exports.s3 import remove_many
@@ -127,18 +127,18 @@ def remove_unfinished(root: Path, target: Target) -> None:
             storage.remove_temporaries(root / folder)
 
 
-def remove_stale_attempt_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
+def remove_stale_attempt_files(out: Path, target: Target, extractions: Iterable[Extraction]) -> None:
     """Delete from a remote export the files that an earlier attempt may have left, and that the new rows will not
     account for.
 
     These are all files of a failed or unfit clip, and the reference voice of a clip that now has none.
     """
     names = []
-    for cut in cuts if is_remote(out) else ():
-        if cut.failure or cut.exclusion_reason:
-            names += target.list_clip_files(cut.clip.clip_id)
-        elif "voice" in target.parts and "voice" not in cut.origins:
-            names.append(target.file("voice", cut.clip.clip_id))
+    for extraction in extractions if is_remote(out) else ():
+        if extraction.failure or extraction.exclusion_reason:
+            names += target.list_clip_files(extraction.clip.clip_id)
+        elif "voice" in target.parts and "voice" not in extraction.origins:
+            names.append(target.file("voice", extraction.clip.clip_id))
     remove_many([out / name for name in names])
 
 
@@ -172,7 +172,7 @@ def sync_files_with_rows(
 
     Args:
         is_stray: Takes the id of a clip that is neither exported nor set aside, and returns whether to delete its files
-            from the trainer's folders. It is not asked about a clip that waits to be cut or is in ``changed``, whose
+            from the trainer's folders. It is not asked about a clip that waits to be extracted or is in ``changed``, whose
             files are always deleted.
         changed: The ids of the clips whose rows have just changed.
 
@@ -273,10 +273,12 @@ def _read_set_aside_state(
     return set_aside_ids, should_keep
 
 
-def remove_superseded_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
+def remove_superseded_files(out: Path, target: Target, extractions: Iterable[Extraction]) -> None:
     """Delete the set-aside files of those clips that have been written again. Call this after their new rows are stored."""
     rewritten_ids = (
-        cut.clip.clip_id for cut in cuts if cut.clip.set_aside_row and not (cut.failure or cut.exclusion_reason)
+        extraction.clip.clip_id
+        for extraction in extractions
+        if extraction.clip.set_aside_row and not (extraction.failure or extraction.exclusion_reason)
     )
     remove_many([out / ASIDE / name for clip_id in rewritten_ids for name in target.list_clip_files(clip_id)])
 

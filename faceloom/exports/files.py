@@ -49,7 +49,7 @@ def find_exported_file(export: Path, part: ClipPart, clip_id: str, block: int | 
     if part not in target.parts or Path(clip_id).name != clip_id:
         return None
 
-    # If no shard has the clip, it may still be a loose file, because clips are packed only after they have been cut.
+    # If no shard has the clip, it may still be a loose file, because clips are packed only after they have been extracted.
     if target.packed and block is not None and (data := read_packed_file(export, block, clip_id, part)):
         (local_copy := current().scratch.file(".mp4")).write_bytes(data)
         return local_copy

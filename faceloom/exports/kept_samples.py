@@ -17,13 +17,13 @@ from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import index_path
 from faceloom.shards.decisions.sample_captions import SampleCaptions
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.index import DamageError, explain_damage, read_index
 from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
-"""The fields of a clip's own sample that cutting reads."""
-_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", CUT_COLUMN])]
+"""The fields of a clip's own sample that extraction reads."""
+_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", TRIM_COLUMN])]
 
 
 class KeptSampleReader:
@@ -103,7 +103,7 @@ class KeptSampleReader:
                     transcripts.get(row["clip_id"]),
                     curated_source=source,
                 )
-                clips.append(replace(kept_sample, cut_id=row.get(CUT_COLUMN)))
+                clips.append(replace(kept_sample, trim_id=row.get(TRIM_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
             raise explain_damage(error, dataset) from None

@@ -4,7 +4,7 @@ They are stored in ``outcomes/``, as one fragment per block of the dataset.
 
 In a row, ``stage`` is the step in which the clip failed, or its :class:`ClipExportState` if it is left out. ``error``
 is the name of the exception, and ``caption`` is the whole prompt. ``voice_sample``, where present, is the sample that
-provides the clip's reference voice. A :class:`Cut` is the result of cutting one clip: it has a ``failure``, an
+provides the clip's reference voice. An :class:`Extraction` is the result of extracting one clip: it has a ``failure``, an
 ``exclusion_reason``, or neither.
 
 Only this module writes the fragments and the export's record, ``export.json``.
@@ -33,13 +33,13 @@ from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.dataset import block_name
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import block_numbers, parquet_source, remove_files, write_table
 
 if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
-    from faceloom.exports.clips.takes import Cut
+    from faceloom.exports.clips.takes import Extraction
 
 SCHEMA = pa.schema(
     [
@@ -58,7 +58,9 @@ SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 recognised.
 """
 SIDE_COLUMN = "side"
-"""The column with each clip's :class:`ExportSide`, if people are held out. A clip gets its side after it has been cut."""
+"""The column with each clip's :class:`ExportSide`, if people are held out. A clip gets its side after it has been
+extracted.
+"""
 STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
 _SIZE_COLUMNS = ("width", "height")
 
@@ -78,7 +80,7 @@ def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
 
 
 def list_settled(fragment: pa.Table) -> set[str]:
-    """Return the ids of a fragment's clips that are not waiting to be cut or given new references."""
+    """Return the ids of a fragment's clips that are not waiting to be extracted or given new references."""
     left_out_rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
     return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in left_out_rows if is_waiting(row)}
 
@@ -101,16 +103,16 @@ def committed_blocks(out: AnyPath, num_blocks: int) -> list[int]:
 def write_fragment(
     out: AnyPath,
     block: int,
-    cuts: Sequence["Cut"],
+    extractions: Sequence["Extraction"],
     with_sizes: bool = False,
     with_lengths: bool = False,
     with_origins: bool = False,
     with_speech: bool = False,
     silence: bool = False,
 ) -> None:
-    """Write the results of cutting to a block's fragment, atomically. The existing rows of other clips are kept.
+    """Write the results of extraction to a block's fragment, atomically. The existing rows of other clips are kept.
 
-    A clip that is set aside stays so, unless it was cut successfully.
+    A clip that is set aside stays so, unless it was extracted successfully.
 
     Args:
         with_sizes: Store each clip's width and height. This is for exports with a model's own sizes.
@@ -122,37 +124,39 @@ def write_fragment(
     out = location(out)
     old_fragment = find_fragment(out, block)
     rows = {row["clip_id"]: row for row in old_fragment.to_pylist()}
-    for cut in cuts:
-        failure = cut.failure
-        old_row = rows.get(cut.clip.clip_id)
+    for extraction in extractions:
+        failure = extraction.failure
+        old_row = rows.get(extraction.clip.clip_id)
 
-        # The clip was set aside, and the attempt to cut or mend it did not succeed. Keep its row, and record the reason
+        # The clip was set aside, and the attempt to extract or mend it did not succeed. Keep its row, and record the reason
         # there, so that a later run can decide whether to try again. A clip with the state `WAITING` has not been
         # attempted.
-        if old_row and is_set_aside(old_row) and (failure or cut.exclusion_reason):
-            if cut.clip.state is not ClipExportState.WAITING:
+        if old_row and is_set_aside(old_row) and (failure or extraction.exclusion_reason):
+            if extraction.clip.state is not ClipExportState.WAITING:
                 old_row["error"] = failure.error if failure else ClipExportState.UNFIT
-                old_row["message"] = failure.message if failure else cut.exclusion_reason
+                old_row["message"] = failure.message if failure else extraction.exclusion_reason
             continue
-        rows[cut.clip.clip_id] = {
-            "clip_id": cut.clip.clip_id,
-            "source_key": cut.clip.clip.source_key,
-            "outcome": "failed" if failure else "left out" if cut.exclusion_reason else "exported",
-            "stage": failure.stage if failure else cut.clip.state if cut.exclusion_reason else None,
+        rows[extraction.clip.clip_id] = {
+            "clip_id": extraction.clip.clip_id,
+            "source_key": extraction.clip.clip.source_key,
+            "outcome": "failed" if failure else "left out" if extraction.exclusion_reason else "exported",
+            "stage": failure.stage if failure else extraction.clip.state if extraction.exclusion_reason else None,
             "error": failure.error if failure else None,
-            "message": failure.message if failure else cut.exclusion_reason,
-            "caption": cut.clip.caption,
-            **dict(zip(_SIZE_COLUMNS, cut.size or (), strict=False)),
-            "frames": cut.frames,
-            "silence": cut.clip.silence,
-            CUT_COLUMN: cut.clip.cut_id,
-            **origins.origins_to_cells(cut.origins),
-            "description": cut.description,
-            "words": cut.clip.transcript.reliable_text if cut.description is not None and cut.clip.transcript else None,
+            "message": failure.message if failure else extraction.exclusion_reason,
+            "caption": extraction.clip.caption,
+            **dict(zip(_SIZE_COLUMNS, extraction.size or (), strict=False)),
+            "frames": extraction.frames,
+            "silence": extraction.clip.silence,
+            TRIM_COLUMN: extraction.clip.trim_id,
+            **origins.origins_to_cells(extraction.origins),
+            "description": extraction.description,
+            "words": extraction.clip.transcript.reliable_text
+            if extraction.description is not None and extraction.clip.transcript
+            else None,
         }
 
-    # Choose the columns. Cells of other columns are dropped when the table is built. `CUT_COLUMN` holds the id of the
-    # review decision, for a clip that a reviewer has cut by hand.
+    # Choose the columns. Cells of other columns are dropped when the table is built. `TRIM_COLUMN` holds the id of the
+    # review decision, for a clip that a reviewer has trimmed by hand.
     integer_columns = [*_SIZE_COLUMNS] * with_sizes + ["frames"] * with_lengths
     fields = [
         *SCHEMA,
@@ -162,11 +166,13 @@ def write_fragment(
     ]
     fields += [("silence", pa.string())] * silence
     fields += [(SIDE_COLUMN, pa.string())] * (SIDE_COLUMN in old_fragment.column_names)
-    fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
+    fields += [(TRIM_COLUMN, pa.string())] * any(row.get(TRIM_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
     # A takedown needs the driver of each clip. It is stored as metadata, so that the columns are the same in all
     # fragments.
-    drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
+    drivers = {
+        extraction.clip.clip_id: extraction.clip.driver.path for extraction in extractions if extraction.clip.driver
+    }
     table = with_drivers(table, drivers_of(old_fragment) | drivers)
     store_fragment(out, block, keep_drivers_unknown(old_fragment, table))
 

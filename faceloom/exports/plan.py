@@ -1,10 +1,10 @@
-"""Plan an export: which clips are cut for which trainer, and what an earlier run has already done.
+"""Plan an export: which clips are extracted for which trainer, and what an earlier run has already done.
 
 :func:`prepare` validates the options, and creates the export or brings an existing one up to date as far as that needs
-no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be cut.
+no extraction. The resulting :class:`ExportPlan` lists the clips that remain to be extracted.
 
 The dataset's *checksum* changes when it grows, is repaired or has a takedown. A block of the export is *stale* if the
-dataset no longer has the block that it was cut from, for example because an older backup was restored. An update's
+dataset no longer has the block that it was extracted from, for example because an older backup was restored. An update's
 *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions (``review``), or also
 near-duplicates and the choice of people (``all``).
 """
@@ -66,7 +66,7 @@ class ExportPlan:
     Attributes:
         num_blocks: The number of blocks in the dataset.
         samples: The number of samples to process. With a condition or a selection, only the chosen ones count.
-        done: The blocks that are committed, and have no clip waiting to be cut.
+        done: The blocks that are committed, and have no clip waiting to be extracted.
         drivers: The video pairs, if the model learns from pairs.
         shapes: The sizes and framing, or None if the clips have the crops of their samples.
     """
@@ -251,7 +251,7 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
 def plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
     """Update an existing export and plan its remaining work, with the options that it was begun with.
 
-    The plan has no video pairs, so it cannot cut clips for a model that needs them. Failed clips are not retried.
+    The plan has no video pairs, so it cannot extract clips for a model that needs them. Failed clips are not retried.
     """
     with apply_takedowns_on_refusal(dataset, out):
         base = DatasetRecord.load_complete(dataset)
@@ -262,7 +262,7 @@ def plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
 def _make_plan(
     dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, drivers: Drivers | None, *, retry: bool = False
 ) -> ExportPlan:
-    """Create the export or update the existing one, and return the plan for the clips that remain to be cut.
+    """Create the export or update the existing one, and return the plan for the clips that remain to be extracted.
 
     Takedowns are applied as soon as the options are known to fit the existing export, and stay applied if the condition
     or the selection is then refused. If that happens to an existing export with ``--where``, the dataset's other
@@ -309,7 +309,7 @@ def _make_plan(
         num_blocks = base.manifest.blocks
         num_samples = sum(num_samples_by_block.values())
 
-        # `complete_blocks` need no more cutting, and `retry_ids` lists the failed clips that are worth another try.
+        # `complete_blocks` need no more extraction, and `retry_ids` lists the failed clips that are worth another try.
         done_blocks = update_plan.complete_blocks
         retry_ids = update_plan.retry_ids if retry else {}
         if retry_ids or len(done_blocks) < num_blocks:

@@ -40,7 +40,7 @@ class ExportRecord(ExportOrigin):
     pairs: str | None = Field(None, exclude_if=lambda pairs: pairs is None)
     """The fingerprint of the video pairs, if the model learns from pairs."""
     complete: bool = False
-    """Whether the export is finished. It is False while an update is in progress, or clips remain to be cut."""
+    """Whether the export is finished. It is False while an update is in progress, or clips remain to be extracted."""
     where: str | None = Field(None, exclude_if=lambda where: where is None)
     """The SQL condition that was passed to ``--where``."""
     crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)

@@ -38,10 +38,10 @@ from faceloom.curation.planning.model_files import census_weights, silhouette_we
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_size import blame_enlargement, frame_subject
-from faceloom.curation.selection.cut_bounds import fit_crop
+from faceloom.curation.selection.trim_bounds import fit_crop
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
 from faceloom.weights.models import model_path
@@ -141,7 +141,7 @@ class Reframer:
         # valid.
         if self._stored_sizes and (stored_crop := get_stored_crop(meta)).size in self._stored_sizes:
             return stored_crop, None
-        if reviewer_crop := meta.get(CUT_COLUMN, {}).get("crop"):
+        if reviewer_crop := meta.get(TRIM_COLUMN, {}).get("crop"):
             return fit_crop(reviewer_crop, size, self._export_config.sizes), None
 
         # Detect the faces and silhouettes in the census frames.

@@ -1,7 +1,7 @@
 """Check whether the export in a folder can be continued with the requested options.
 
 The dataset's *checksum* changes when it grows, is repaired or has a takedown. A block of the export is *stale* if the
-dataset no longer has the block that it was cut from, for example because an older backup was restored.
+dataset no longer has the block that it was extracted from, for example because an older backup was restored.
 """
 
 from collections.abc import Collection

@@ -1,7 +1,7 @@
-"""Run an export on Ray. Workers cut the clips, and each block is committed once all of its clips have an outcome.
+"""Run an export on Ray. Workers extract the clips, and each block is committed once all of its clips have an outcome.
 
-In this module, the *driver* is the process that runs the command. A *precut* is a clip that a build has already cut
-while it had the frames in memory.
+In this module, the *driver* is the process that runs the command. An *early clip* is a clip that a build has already
+extracted while it had the frames in memory.
 
 The base class supplies ``progress`` and ``watch``, which holds the lock on the export. ``watch.check()`` raises if the
 lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls back
@@ -20,18 +20,18 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.commit import BlockCommitResult, ExportBlockCommitter
-from faceloom.exports.clips.cutter import ClipCutter, list_cutter_models
+from faceloom.exports.clips.early_clip_placer import EarlyClipPlacer
+from faceloom.exports.clips.early_clips import can_extract_early
+from faceloom.exports.clips.extractor import ClipExtractor, list_extractor_models
 from faceloom.exports.clips.lip_sync import SYNC_MODELS, lacks_sync
-from faceloom.exports.clips.precut_placer import PrecutPlacer
-from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.remaining import ExportBlockRequest
-from faceloom.exports.clips.takes import Cut, KeptSample
+from faceloom.exports.clips.takes import Extraction, KeptSample
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.plan import ExportPlan
 from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
-from faceloom.exports.updates.recut import restore_recut_texts
+from faceloom.exports.updates.retrimmed import restore_retrimmed_texts
 from faceloom.exports.updates.still_files import sync_stills
 from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
 from faceloom.runtime import executor
@@ -50,7 +50,7 @@ from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
 from faceloom.shards.contents.ledger_table import LedgerTable
-from faceloom.shards.dataset import PRECUT_FOLDER
+from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
@@ -61,21 +61,21 @@ LEASE = "driver.json"
 _FEW_BLOCKS = 64
 """Below this number of local blocks, the driver plans and commits them itself, because starting tasks would take longer."""
 _FEW_CLIPS = 500
-"""Below this number of remaining clips, the driver may place the precuts itself, because starting tasks would take
+"""Below this number of remaining clips, the driver may place the early clips itself, because starting tasks would take
 longer.
 """
 _CLIPS_PER_WORKER = 100
-"""The number of clips that justifies one worker on a cluster that can grow. Cutting them takes about five minutes."""
+"""The number of clips that justifies one worker on a cluster that can grow. Extracting them takes about five minutes."""
 _MAX_PACKS_WITH_LOSSES = 2
 """How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
 """The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
-CutWorker = Remote(ClipCutter)
-""":class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
+ExtractionWorker = Remote(ClipExtractor)
+""":class:`ClipExtractor` as a Ray actor. Its ``extract`` is called with ``num_returns=2``, as the engine requires."""
 
 
-class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
+class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
     """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
 
     Args:
@@ -96,7 +96,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         self.checksums = checksums
         self.copied = 0
         """The number of clips that were copied from an earlier export."""
-        self.on_cluster = self._has_cut = False
+        self.on_cluster = self._has_extracted = False
 
         # The nodes of a cluster must see the dataset as well as the output.
         self.watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
@@ -106,7 +106,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         self._committer = ExportBlockCommitter(plan.out.absolute(), plan.brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
-        """Cut every remaining clip, and then write the lists that the trainer reads.
+        """Extract every remaining clip, and then write the lists that the trainer reads.
 
         After an error, the committed blocks stay, and the same command resumes the export.
 
@@ -118,14 +118,14 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         """
         plan = self.plan
         sync_models = SYNC_MODELS if lacks_sync(plan.target, plan.make_planner().config) else {}
-        bring_to_node(list_cutter_models(plan.target, plan.shapes) | sync_models)
+        bring_to_node(list_extractor_models(plan.target, plan.shapes) | sync_models)
         self.run_with(resources)
 
     def run_with(self, resources: Mapping[str, float] | None) -> bool:
         """Run the export, and return whether it is complete.
 
         Args:
-            resources: The resources of the Ray cluster. If None, the run stops as soon as a clip would have to be cut.
+            resources: The resources of the Ray cluster. If None, the run stops as soon as a clip would have to be extracted.
         """
         with self.watch:
             try:
@@ -134,9 +134,9 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
                 raise make_write_error(self.plan.out, error) from None
 
     def _complete(self, resources: Mapping[str, float] | None) -> bool:
-        """Cut clips until no block is left, then write the stills, the lists and the final record.
+        """Extract clips until no block is left, then write the stills, the lists and the final record.
 
-        Returns False, without finishing, if clips must be cut but ``resources`` is None.
+        Returns False, without finishing, if clips must be extracted but ``resources`` is None.
         """
         plan = self.plan
         if not plan.done.issubset(committed_blocks(plan.out, plan.num_blocks)):
@@ -144,24 +144,24 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         if self.checksums is not None:
             self.checksums.remove_unfinished_writes()
         try:
-            # This takes several rounds: whether a worse copy is needed is known only once the better clip has been cut.
+            # This takes several rounds: whether a worse copy is needed is known only once the better clip has been extracted.
             while self._follow_dataset():
                 if resources is None:
                     return False
                 if plan.record.references and not is_remote(plan.out):
-                    # A clip that is cut again may get other references, and no row would then account for the old
+                    # A clip that is extracted again may get other references, and no row would then account for the old
                     # files.
                     sync_files_with_rows(plan.out, plan.target)
 
                 # A remote export is marked while files exist that no row records, so that the run after a kill cleans
                 # them up.
                 with mark_files_dirty(plan.out, plan.target):
-                    self._place_precuts()
+                    self._place_early_clips()
                     if self.plan.remaining_blocks:
                         self._engine(resources).run()
                 self.watch.check()
                 update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
-                self._has_cut = True
+                self._has_extracted = True
                 self.plan = replace(
                     self.plan, done=frozenset(range(plan.num_blocks)), samples_done=plan.samples, retry_ids={}
                 )
@@ -169,8 +169,8 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
             remove_unfinished(plan.out, plan.target)
         self.watch.check()
 
-        # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
-        restore_recut_texts(plan.dataset, plan.out, plan.target)
+        # Hand the captions that the user had edited on to the clips that a reviewer's trim has put in their place.
+        restore_retrimmed_texts(plan.dataset, plan.out, plan.target)
 
         if plan.record.gets_stills:
             sync_stills(plan.dataset, plan.out, plan.target)
@@ -191,17 +191,17 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen_ids, split=plan.split)
         self.watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
-        if self._has_cut:
+        if self._has_extracted:
             # Check the prompts in the blocks where the last round has mended clips. A clip whose sample now has a new
             # id was mended with the caption of its old sample, which may be outdated.
             changes.recaptioned_blocks |= self._mending_blocks
         self._mending_blocks = changes.mending_blocks
 
         # Before the first round, this is done even without changes, which marks the export's record as incomplete.
-        if changes.actions or changes.recaptioned_blocks or not self._has_cut:
+        if changes.actions or changes.recaptioned_blocks or not self._has_extracted:
             plan.changes.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
 
-        # `num_settled` counts the rows that do not wait to be cut, and `incomplete_blocks` are those blocks in which a
+        # `num_settled` counts the rows that do not wait to be extracted, and `incomplete_blocks` are those blocks in which a
         # clip does.
         samples_done = min(changes.num_settled - sum(map(len, plan.retry_ids.values())), plan.samples)
         self.plan = replace(
@@ -214,13 +214,14 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         return bool(self.plan.remaining_blocks)
 
     def _pack(self) -> bool:
-        """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be cut again.
+        """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be
+        extracted again.
 
         Raises :class:`UserError` if that keeps happening.
         """
         plan = self.plan
 
-        # New clips are admitted to shards only once all are cut, so that an interruption cannot change how they are
+        # New clips are admitted to shards only once all are extracted, so that an interruption cannot change how they are
         # packed.
         num_lost = ClipShardPacker(
             plan.dataset, plan.out, plan.record, plan.num_blocks, admit=not plan.remaining_blocks
@@ -241,39 +242,39 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         """Return the clip's id."""
         return kept.clip_id
 
-    def verdict(self, cut: Cut) -> Verdict:
+    def verdict(self, extraction: Extraction) -> Verdict:
         """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
-        return Verdict("left out", passed=False) if cut.exclusion_reason else super().verdict(cut)
+        return Verdict("left out", passed=False) if extraction.exclusion_reason else super().verdict(extraction)
 
-    def make_failed_result(self, kept: KeptSample, failure: Failure) -> Cut:
+    def make_failed_result(self, kept: KeptSample, failure: Failure) -> Extraction:
         """Return the result for a clip that has failed with ``failure``."""
-        return Cut(kept, failure)
+        return Extraction(kept, failure)
 
     def committed(self, _block: int, commit_result: Any, /) -> None:
         """Count the clips of a committed block that were copied from an earlier export."""
         if isinstance(commit_result, BlockCommitResult):
             self.copied += commit_result.copied
 
-    def commit(self, block: int, cuts: list[Cut], _payloads: list[Ref]) -> Ref | None:
+    def commit(self, block: int, extractions: list[Extraction], _payloads: list[Ref]) -> Ref | None:
         """Commit a block. Return the reference of the task that does it, or None if it was done in this process."""
         if self.on_cluster:
-            return apply_placement(_COMMIT_TASK).remote(self._committer, block, cuts)
-        self.committed(block, self._committer.commit(block, cuts))
+            return apply_placement(_COMMIT_TASK).remote(self._committer, block, extractions)
+        self.committed(block, self._committer.commit(block, extractions))
         return None
 
-    def _place_precuts(self) -> None:
-        """Move the precuts into the export and commit their blocks, which needs no source.
+    def _place_early_clips(self) -> None:
+        """Move the early clips into the export and commit their blocks, which needs no source.
 
-        Only a build's export, which records checksums, may use precuts.
+        Only a build's export, which records checksums, may use early clips.
         """
         plan = self.plan
         blocks = self.plan.remaining_blocks
-        if self.checksums is None or not can_precut(plan.target, plan.shapes):
+        if self.checksums is None or not can_extract_early(plan.target, plan.shapes):
             return
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
-        if not is_small and not file_names(plan.dataset / PRECUT_FOLDER):
+        if not is_small and not file_names(plan.dataset / EARLY_CLIPS_FOLDER):
             return
-        place = PrecutPlacer(plan.make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        place = EarlyClipPlacer(plan.make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
         done_blocks = set(plan.done)
         retry_ids = dict(plan.retry_ids)
         last_report_s = 0.0
@@ -284,7 +285,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
                 yield plan.make_block_request(block)
 
         # A block yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its block
-        # remains to be cut.
+        # remains to be extracted.
         for placement in filter(
             None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(blocks))
         ):
@@ -298,8 +299,8 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
                 last_report_s = time.monotonic()
         self.plan = replace(plan, done=frozenset(done_blocks), retry_ids=retry_ids)
 
-    def _engine(self, resources: Mapping[str, float]) -> Engine[KeptSample, Cut]:
-        """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
+    def _engine(self, resources: Mapping[str, float]) -> Engine[KeptSample, Extraction]:
+        """Create the engine that hands the remaining clips to a pool of :data:`ExtractionWorker` actors."""
         plan = self.plan
         pool = WorkersConfig()
         self.on_cluster = _needs_tasks(plan)
@@ -309,8 +310,8 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         earlier = self.checksums and executor.put(self.checksums.earlier)
         storage = current().config
 
-        def start_cutter() -> Any:
-            return apply_placement(CutWorker, num_cpus=pool.cpus).remote(
+        def start_extractor() -> Any:
+            return apply_placement(ExtractionWorker, num_cpus=pool.cpus).remote(
                 dataset_path,
                 out_path,
                 plan.target,
@@ -326,8 +327,8 @@ class ExportRunner(SinglePoolRunner[KeptSample, Cut]):
         return self.make_single_pool_engine(
             "export",
             blocks,
-            start_cutter,
-            "cut",
+            start_extractor,
+            "extract",
             pool,
             count_workers,
             wait_s=get_node_wait_s(),
@@ -375,19 +376,19 @@ def _needs_tasks(plan: ExportPlan) -> bool:
     return is_remote(plan.out) or is_remote(plan.dataset) or plan.num_blocks - len(plan.done) >= _FEW_BLOCKS
 
 
-def _commit_on_node(committer: ExportBlockCommitter, block: int, cuts: list[Cut]) -> BlockCommitResult:
+def _commit_on_node(committer: ExportBlockCommitter, block: int, extractions: list[Extraction]) -> BlockCommitResult:
     """Commit a block within a Ray task, after making sure that the node has been checked."""
     refuse_unchecked_node()
-    return committer.commit(block, cuts)
+    return committer.commit(block, extractions)
 
 
 _COMMIT_TASK = Remote(_commit_on_node, **WRITER_OPTIONS)
 
 
-def finish_without_cutting(plan: ExportPlan) -> bool:
-    """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster.
+def finish_without_extracting(plan: ExportPlan) -> bool:
+    """Complete the export if no clip must be extracted, and return whether it is complete. This needs no Ray cluster.
 
-    Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
+    Even if clips remain to be extracted, those that were set aside or removed are taken out of a packed export's tar shards.
     """
     # Remove clips from their tars now, because the workers for the remaining clips may never start.
     changes = plan.changes

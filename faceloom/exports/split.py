@@ -22,8 +22,8 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.references.samples import ChosenClipsByBlock, is_among, is_chosen
 from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
-from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
+from faceloom.shards.decisions.trims import find_renamed_samples
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
 from faceloom.splits.overlap import SampleSet
 from faceloom.splits.people_needed import MAX_HELD_OUT_FRACTION
@@ -157,7 +157,7 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     if not is_wanted.any():
         return ExportSplit(_SCHEMA.empty_table(), None)
 
-    # A reviewer's cut may have given a sample a new id, while the export keeps the clip under the old one. The split is
+    # A reviewer's trim may have given a sample a new id, while the export keeps the clip under the old one. The split is
     # made over the new ids, so copy each recorded side from the old id to the new one here, and copy the result back at
     # the end.
     sample_ids = samples.rows["clip_id"]

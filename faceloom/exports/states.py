@@ -38,7 +38,7 @@ class ClipExportState(StrEnum):
     EXPORTED = "exported"
     FAILED = "failed"
     ASIDE = "set aside"
-    """The clip was left out after it was cut. Its row keeps all that is needed to restore it."""
+    """The clip was left out after it was extracted. Its row keeps all that is needed to restore it."""
     BEREFT = "bereft"
     """The clip is set aside without its reference image, reference voice and paired video, because the dataset has lost
     the origin of one of them.
@@ -50,11 +50,11 @@ class ClipExportState(StrEnum):
     UNFIT = "unfit"
     """The trainer cannot use the clip."""
     TWIN = "twin"
-    """The clip is in the export under an earlier id. Its id changed when a reviewer cut another clip from the same
+    """The clip is in the export under an earlier id. Its id changed when a reviewer trimmed another clip from the same
     segment of the source.
     """
     WAITING = "waiting"
-    """The clip is wanted, and waits to be cut."""
+    """The clip is wanted, and waits to be extracted."""
 
 
 SET_ASIDE_STATES = ClipExportState.ASIDE, ClipExportState.BEREFT
@@ -75,7 +75,7 @@ def read_state(row: Mapping[str, object]) -> ClipExportState:
 
 
 def is_waiting(row: Mapping[str, object]) -> bool:
-    """Return whether the next run must cut or mend the clip of this row of ``outcomes/``."""
+    """Return whether the next run must extract or mend the clip of this row of ``outcomes/``."""
     return row["message"] == LOST or read_state(row) is ClipExportState.WAITING
 
 

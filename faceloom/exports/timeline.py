@@ -1,10 +1,10 @@
-"""Find a sample's frames, crop and audio file in its source video again, so that an exported clip can be cut from them.
+"""Find a sample's frames, crop and audio file in its source video again, so that an exported clip can be extracted from them.
 
 Throughout this module, ``meta`` is the sample's ``meta.json``, and ``probed`` has the sizes and frame times of the
 source.
 
 In ``meta``, ``pts_s`` are the source times of the sample's frames, of which the first ``n_valid`` are not padding. If
-the clip is cut from a longer span around the sample, they are only that span's first and last time. ``source_wh`` is
+the clip is extracted from a longer span around the sample, they are only that span's first and last time. ``source_wh`` is
 the size that the source had. ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. In
 ``probed``, ``parts`` are the runs of frames with one size, and ``combing`` is the plan for repairing interlacing and
 telecine, with one letter per frame. The letter ``r`` marks the surplus fifth frame of telecine.

@@ -27,7 +27,7 @@ YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
 
 The stem is ``ID``, or the default name from yt-dlp or youtube-dl: ``TITLE [ID]`` or ``TITLE-ID``.
 """
-_CUT_NAME_PATTERN = re.compile(
+_EXCERPT_NAME_PATTERN = re.compile(
     r"([\w-]{11})(?:_(?:\d+|NA)_(\d+\.\d{3})_(\d+\.\d{3})|(?:_\d+)+)", re.ASCII | re.IGNORECASE
 )
 """Matches the stem of a segment from a download script, such as CelebV-HQ's ``ID_NUMBER`` or TalkVid's
@@ -45,14 +45,14 @@ class YoutubeFile(NamedTuple):
     Attributes:
         follows_dash: The name is ``TITLE-ID``, which any name with a last word of eleven characters resembles.
         is_unmerged: The file is one of the streams that yt-dlp merges, such as ``ID.f137.mp4``.
-        is_cut: The file holds only a part of the video.
+        is_excerpt: The file holds only a part of the video.
         span_s: The start and the end of that part, if the name has them.
     """
 
     youtube_id: str
     follows_dash: bool = False
     is_unmerged: bool = False
-    is_cut: bool = False
+    is_excerpt: bool = False
     span_s: tuple[float, float] | None = None
 
     def has_span(self, start_s: float, end_s: float | None) -> bool:
@@ -112,9 +112,9 @@ def parse_youtube_id(text: str) -> str | None:
 
 def parse_youtube_stem(stem: str) -> YoutubeFile | None:
     """Return what a file name without its extension says about a YouTube video, or None if it has nothing like an id."""
-    if cut_match := _CUT_NAME_PATTERN.fullmatch(stem):
-        span_s = (float(cut_match[2]), float(cut_match[3])) if cut_match[2] else None
-        return YoutubeFile(cut_match[1], is_cut=True, span_s=span_s)
+    if excerpt_match := _EXCERPT_NAME_PATTERN.fullmatch(stem):
+        span_s = (float(excerpt_match[2]), float(excerpt_match[3])) if excerpt_match[2] else None
+        return YoutubeFile(excerpt_match[1], is_excerpt=True, span_s=span_s)
     for name in (stem, UNMERGED_SUFFIX_PATTERN.sub("", stem)) if ".f" in stem else (stem,):
         if id_match := YOUTUBE_NAME.fullmatch(name):
             return YoutubeFile(id_match[1], len(name) > YOUTUBE_ID_LENGTH and name[-1] != "]", name != stem)
@@ -128,7 +128,7 @@ def parse_youtube_path(path: str) -> YoutubeFile | None:
 
 def choose_whole_videos[T](files: Iterable[tuple[T, YoutubeFile]]) -> list[T]:
     """Return those of the files with one id that the id stands for: the merged videos, or else the unmerged streams."""
-    whole_files = [(item, file) for item, file in files if not file.is_cut]
+    whole_files = [(item, file) for item, file in files if not file.is_excerpt]
     return [item for item, file in whole_files if not file.is_unmerged] or [item for item, _ in whole_files]
 
 

@@ -109,7 +109,7 @@ def compute_face_track_id(clip_id: str, lane: int, t0_s: float, face: Sequence[f
     """Return a face track's id, which has 16 hexadecimal digits.
 
     Besides the entry's id and ``lane``, the face track's number within its shot, it depends only on the census (the sparse
-    face detection). So it stays the same when the footage is cut into samples again, unless the census is repeated.
+    face detection). So it stays the same when the footage is divided into samples again, unless the census is repeated.
     """
     box = [round(coordinate * 1000) for coordinate in face or ()]
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()

@@ -1,6 +1,6 @@
 """Assign ids to people.
 
-An id is inherited through the person's face tracks, so it stays the same when footage is added or cut into samples again.
+An id is inherited through the person's face tracks, so it stays the same when footage is added or divided into samples again.
 """
 
 import hashlib

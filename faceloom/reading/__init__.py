@@ -2,7 +2,7 @@
 
 Start with ``api.py`` and ``dataset.py``. ``mix/`` reads several datasets as one.
 
-A *build* is the output folder of ``faceloom build``, which contains a dataset. An *export* holds clips that were cut
+A *build* is the output folder of ``faceloom build``, which contains a dataset. An *export* holds clips that were extracted
 from a dataset for another trainer. A *scope* selects samples by their review status (see :class:`Dataset`), and the
 other samples are *left out*. The *shape* of a sample is its ``(frames, height, width)``. A sample's id is its
 ``clip_id``.

@@ -57,7 +57,7 @@ def find_export(path: Path) -> "ExportDataset | None":
 
 
 class ExportDataset(Dataset):
-    """An export's shards behind the interface of :class:`Dataset`. It works without the dataset that it was cut from.
+    """An export's shards behind the interface of :class:`Dataset`. It works without the dataset that it was extracted from.
 
     The only scope is ``"training"``. :class:`ExportTable` describes the columns.
     """

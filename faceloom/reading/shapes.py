@@ -1,6 +1,6 @@
 """Shuffle samples of several shapes so that each batch has a single shape.
 
-Within one dataset, the samples of a shape have consecutive indices. Each shape has its own shuffled order, which is cut
+Within one dataset, the samples of a shape have consecutive indices. Each shape has its own shuffled order, which is split
 into batches, and the batches of all shapes are then shuffled together. A batch's *turn* is its number among the batches
 of its shape.
 

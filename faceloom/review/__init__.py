@@ -18,7 +18,7 @@ Other terms:
   what is done, and ``of`` names the kind of subject. It identifies the subject by *places*, which are time spans of a
   face in a source video. It is *active* unless it was undone. The decisions of one request form a *batch*, which is
   saved and undone as a whole.
-- A *cut* is a decision to make a sample from a chosen time span, whatever the filters say.
+- A *trim* is a decision to make a sample from a chosen time span, whatever the filters say.
 - A sample or still is ``new`` (not reviewed), ``kept`` (approved), ``dropped`` (by a decision), or ``left out``
   (excluded for another reason, such as being a near-duplicate).
 - A *listing* is the ordered rows that match one query. An *edition* is a token that changes when rows get other

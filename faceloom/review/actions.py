@@ -16,9 +16,9 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from faceloom.errors import UserError
 from faceloom.people.names import normalise_person_name, validate_person_name
 from faceloom.review.conflict import Conflict
-from faceloom.review.cut_editor import CutRequest, CutTarget, mark_stretch
 from faceloom.review.messages import describe_batch, describe_remaining_decision, describe_still_excluded
 from faceloom.review.state import ReviewState
+from faceloom.review.trim_editor import TrimRequest, TrimTarget, mark_stretch
 from faceloom.shards.decisions.decisions import (
     MAX_TEXT_CHARACTERS,
     TAKEDOWN_DOUBT_RULE,
@@ -75,7 +75,7 @@ class DecisionRequest(BaseModel):
     only: bool = False
     other: str = ""
     lanes: tuple[str, ...] = ()
-    cut: CutRequest | None = None
+    cut: TrimRequest | None = None
     own: frozenset[str] = frozenset()
 
 
@@ -132,7 +132,7 @@ def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[Re
 
     try:
         if request.action == "cut" and request.of in ("clip", "stretch"):
-            yield from CutTarget.find(state, str(request.of), request.target).make_decisions(request.cut)
+            yield from TrimTarget.find(state, str(request.of), request.target).make_decisions(request.cut)
         elif request.action in ("keep", "drop") and request.of == "stretch":
             yield from mark_stretch(state, request.target, request.action == "keep")
         else:
@@ -142,7 +142,7 @@ def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[Re
 
 
 def _check_stretch_person(state: ReviewState, card_id: str) -> None:
-    """Raise :class:`Conflict` to ask before a sample is made of a dropped person, since a cut overrules that drop."""
+    """Raise :class:`Conflict` to ask before a sample is made of a dropped person, since a trim overrules that drop."""
     row = state.people.find_stretch_person(state.rejected.find(card_id))
     if row is not None and (person_id := state.people.ids[row].as_py()) in state.dropped_people:
         raise Conflict(
@@ -167,7 +167,7 @@ def _make_decision_fields(state: ReviewState, request: DecisionRequest) -> dict[
     if request.of == "shot":
         return {"places": _find_shot_places(state, row, request)}
 
-    # A cut may have given the sample a new id and a new generated caption, which is nobody's edit.
+    # A trim may have given the sample a new id and a new generated caption, which is nobody's edit.
     sample = state.get_sample(row)
     if request.action == "caption" and (sample["clip_id"] == request.target or row in state.verdicts.captions):
         _check_unchanged("caption", state.get_caption(row), request.was, request.text.strip())
@@ -338,8 +338,8 @@ def make_undos(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
     if not (batch := find_batch(state.decisions, decision_id)):
         raise Conflict("nothing was undone, because that decision is not in the dataset", spent=True)
 
-    # Refuse an undo that would change nothing. The batch of a cut may also hold an undo of the pending cut that it
-    # replaced: if cut B replaced cut A, undoing B's batch brings A back. That must not happen if B has since been
+    # Refuse an undo that would change nothing. The batch of a trim may also hold an undo of the pending trim that it
+    # replaced: if trim B replaced trim A, undoing B's batch brings A back. That must not happen if B has since been
     # replaced too, so leave the batch's own undos out of this check.
     undos = {decision: ReviewDecision(action="undo", undoes=decision.id) for decision in batch}
     main_undos = [undo for decision, undo in undos.items() if decision.action != "undo"] or undos.values()

@@ -177,9 +177,9 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
           sample.
         - ``withheld``: a reason if it was dropped because it may show somebody who was removed on request.
         - ``prompt``: the text that the export gives its trainer, if the export lists the sample.
-        - ``cut``: the reviewer's cut. It ``restores`` the sample if it was made after all of its drops.
-        - ``displaced_by``: the time span of a waiting cut that will remove the sample.
-        - ``exported_as``: the id in the names of its exported files, if that is the one that it had before a cut.
+        - ``cut``: the reviewer's trim. It ``restores`` the sample if it was made after all of its drops.
+        - ``displaced_by``: the time span of a waiting trim that will remove the sample.
+        - ``exported_as``: the id in the names of its exported files, if that is the one that it had before a trim.
         - ``words``: the transcript.
         - ``doubt``: a description of the filter whose threshold the sample comes closest to.
     """
@@ -187,8 +187,8 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
     exported = state.exported
     person_row = -1 if face_track_row < 0 else int(people.of_face_track[face_track_row])
     caption = state.get_caption(row)
-    cut = state.cuts.describe("clip", sample)
-    displacing_cut = state.cuts.find_displacing_cut(sample)
+    trim = state.trims.describe("clip", sample)
+    displacing_cut = state.trims.find_displacing_cut(sample)
     drops = state.verdicts.drops.get(row, [])
     export_row = exported.rows[row] if exported and exported.listed[row] else {}
     return {
@@ -202,13 +202,13 @@ def _make_sample_card(state: ReviewState, row: int, sample: Mapping[str, Any], f
         "prompt": export_row.get("caption"),
         "exported_as": None if export_row.get("clip_id") == sample["clip_id"] else export_row.get("clip_id"),
         "behind": bool(state.get_unexported_mask()[row]),
-        "cut": cut and {**cut, "restores": bool(drops) and _is_made_before(state, drops[-1].id, cut["id"])},
+        "cut": trim and {**trim, "restores": bool(drops) and _is_made_before(state, drops[-1].id, trim["id"])},
         "displaced_by": displacing_cut and " to ".join(map(format_video_time, displacing_cut.places[0].span_s)),
         "words": state.samples.texts.read(row)[1],
         "person": None
         if person_row < 0
         else _describe_person(state, person_row) | {"lane": people.face_tracks["lane_id"][face_track_row].as_py()},
-        "doubt": None if cut else state.samples.limit_proximity.describe_sample(row),  # No filter applies to a cut.
+        "doubt": None if trim else state.samples.limit_proximity.describe_sample(row),  # No filter applies to a trim.
         "values": [],
         **_describe_location(sample, state.source_names),
     }
@@ -293,7 +293,7 @@ def _make_stretch_card(state: ReviewState, row: int) -> Card:
         "by_rule": stretch["outcome"] == "rejected",
         "is_leftover": stretch["rule"] == LEFTOVER_REASON,
         "person": None if person_row is None else _describe_person(state, person_row),
-        "cut": state.cuts.describe("stretch", stretch),
+        "cut": state.trims.describe("stretch", stretch),
         "mark": state.marks.get(get_face_span(stretch, stretch["clip_id"])),
         **_describe_location(stretch, state.rejected.source_names),
     }

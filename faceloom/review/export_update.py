@@ -3,7 +3,7 @@
 The steps are the functions that ``faceloom/builder/runner.py`` calls, in the same order. The choice of people, the prompts
 and the audit page stay as they are.
 
-A *cut* is a decision that defines a sample's time or crop, and so makes new samples.
+A *trim* is a decision that defines a sample's time or crop, and so makes new samples.
 """
 
 from collections.abc import Iterator
@@ -16,8 +16,8 @@ from faceloom.builder.job import make_build_job
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.copies import mark_worse_copies
-from faceloom.builder.steps.decisions.cuts import make_cuts, resume_cuts
 from faceloom.builder.steps.decisions.steps import sync_decisions
+from faceloom.builder.steps.decisions.trims import make_trims, resume_trims
 from faceloom.builder.steps.people import run_people_step
 from faceloom.builder.steps.search_vectors import embed_new_samples
 from faceloom.builder.steps.sidecars import SidecarFiles
@@ -46,7 +46,7 @@ from faceloom.stills.update import update_stills
 def update_export(dataset: Path, export: Path) -> list[str]:
     """Make an export follow the review decisions and captions of its dataset.
 
-    Ray is started if a clip must be cut. Making stills and rewriting tars may use it, too.
+    Ray is started if a clip must be extracted. Making stills and rewriting tars may use it, too.
 
     Returns:
         The lines to print. The first summarises the changes.
@@ -71,7 +71,7 @@ def update_export(dataset: Path, export: Path) -> list[str]:
         # The export is now complete, so the status file of an earlier export command is obsolete.
         remove_ended_job(job_path(export, EXPORT_JOB_NAME))
 
-    # A new revision means that cuts have made new samples, which this update does not caption with the model.
+    # A new revision means that trims have made new samples, which this update does not caption with the model.
     if (
         DatasetRecord.load(dataset).revisions != revisions_before
         and (prompts := read_prompts(dataset))
@@ -88,13 +88,13 @@ def _run_steps(dataset: Path, export: Path) -> list[str]:
     # All options have their defaults. The build's folder is the dataset's parent.
     request = BuildRequest(dataset, dataset.parent)
 
-    # First finish any cuts that an earlier run left half done.
-    notes = resume_cuts(dataset, request)
+    # First finish any trims that an earlier run left half done.
+    notes = resume_trims(dataset, request)
     notes += sync_decisions(dataset, None)
-    notes += make_cuts(dataset, request)
+    notes += make_trims(dataset, request)
 
-    # Only cuts give new samples. An earlier run may have been killed after it made them, so ask the dataset: its last
-    # revision has ``recut`` set if only cuts have changed in it.
+    # Only trims give new samples. An earlier run may have been killed after it made them, so ask the dataset: its last
+    # revision has ``recut`` set if only trims have changed in it.
     may_have_grown = any(revision.recut for revision in DatasetRecord.load(dataset).revisions[-1:])
     if may_have_grown:
         config = request.recipe.make_config(stored_settings=read_settings(dataset))
@@ -114,7 +114,7 @@ def _run_steps(dataset: Path, export: Path) -> list[str]:
 
     moved = "updated the paths in the export's file lists, because the folder was moved"
     unchanged = moved if is_moved(export) else "the export was already up to date"
-    with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be cut.
+    with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be extracted.
         return [*finish_export(plan_resumed_export(dataset, export), None, unchanged), *notes]
 
 

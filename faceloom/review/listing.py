@@ -127,7 +127,7 @@ def get_card_ids(state: ReviewState, query: ListingQuery) -> pa.Array | pa.Chunk
 
 
 def find_card_rows(state: ReviewState, query: ListingQuery, card_ids: Sequence[str]) -> RowIndices:
-    """Return the row of each of these samples or stills, even if a cut has given it another id, or -1 if it is gone."""
+    """Return the row of each of these samples or stills, even if a trim has given it another id, or -1 if it is gone."""
     found_rows = pc.index_in(pa.array(card_ids, pa.string()), get_card_ids(state, query))
     rows = np.array(found_rows.fill_null(-1), np.intp)
     for index in np.flatnonzero(rows < 0) if query.view == "clips" else ():

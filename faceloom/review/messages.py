@@ -29,7 +29,7 @@ def describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
         # Undoing an undo restores the original decision, so the two prefixes cancel out.
         return message.removeprefix("undone: ") if message.startswith("undone: ") else f"undone: {message}"
 
-    # The batch of a cut or a stretch is one action on one subject, so its first decision describes it.
+    # The batch of a trim or a stretch is one action on one subject, so its first decision describes it.
     if len(batch) == 1 or first_decision.action == "cut" or first_decision.of == "stretch":
         return _describe_decision(state, first_decision)
 
@@ -120,7 +120,7 @@ def _get_subject(state: ReviewState, decision: ReviewDecision) -> Hashable:
     if decision.of == "person":
         return kind, *state.find_people(decision)
 
-    # A cut changes the id and the times of a sample, but not its origin. A still has only an id.
+    # A trim changes the id and the times of a sample, but not its origin. A still has only an id.
     place = decision.places[0]
     when = place.sample if place.t0_s is None else place.origin_s or place.span_s
     return kind, place.dataset, place.source, place.face, when

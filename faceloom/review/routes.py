@@ -25,7 +25,6 @@ from faceloom.review import cards
 from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
 from faceloom.review.conflict import Conflict
-from faceloom.review.cut_editor import CutTarget
 from faceloom.review.listing import (
     ListingQuery,
     count_filter_matches,
@@ -37,6 +36,7 @@ from faceloom.review.listing import (
 from faceloom.review.media.jobs import MediaItem, OverlaySignal
 from faceloom.review.media.media import MediaService
 from faceloom.review.state import ReviewState
+from faceloom.review.trim_editor import TrimTarget
 from faceloom.shards.decisions.places import RowIndices
 
 _SCRIPTS = (
@@ -64,7 +64,7 @@ _MAX_CACHED_ROWS = 30_000_000
 """The maximum total number of rows in all remembered listings."""
 _MAX_CARDS_PER_REQUEST = 200
 
-CUT_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
+TRIM_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
 """The URL pattern of the editor's requests. ``id`` names the sample or stretch, and ``form`` chooses between JSON and
 video.
 """
@@ -76,7 +76,7 @@ class _EditorQuery(BaseModel):
     Attributes:
         edition: The ``ReviewState.edition`` that the page showed. A request about a stretch is refused if that has
             changed, because its id is its row number, which holds only within one edition.
-        at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed cut.
+        at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed trim.
     """
 
     edition: str
@@ -85,12 +85,12 @@ class _EditorQuery(BaseModel):
 
 async def handle_editor_request(
     request: web.Request,
-    with_state: Callable[[Callable[[ReviewState], CutTarget]], Awaitable[CutTarget]],
+    with_state: Callable[[Callable[[ReviewState], TrimTarget]], Awaitable[TrimTarget]],
     media: MediaService,
 ) -> web.StreamResponse:
-    """Answer a request to :data:`CUT_ROUTE` with the video around a sample or stretch, or with the editor's JSON.
+    """Answer a request to :data:`TRIM_ROUTE` with the video around a sample or stretch, or with the editor's JSON.
 
-    In the cut editor, a reviewer chooses the time span and crop of a new sample.
+    In the trim editor, a reviewer chooses the time span and crop of a new sample.
 
     Args:
         with_state: Runs a function on the review's state, in the thread that owns that state.
@@ -98,10 +98,10 @@ async def handle_editor_request(
     query = _EditorQuery.model_validate(dict(request.query))
     path_params = request.match_info
 
-    def find_target(state: ReviewState) -> CutTarget:
+    def find_target(state: ReviewState) -> TrimTarget:
         if path_params["of"] == "stretch" and query.edition != state.edition:
             raise UserError("the dataset has changed; reload the page")
-        return CutTarget.find(state, path_params["of"], path_params["id"])
+        return TrimTarget.find(state, path_params["of"], path_params["id"])
 
     target = await with_state(find_target)
     footage = target.get_surrounding_footage(query.at)
@@ -178,7 +178,7 @@ class ReviewRoutes:
             web.get(f"{base}/{{kind:clip}}/{{id}}/{{form:{'|'.join(get_args(OverlaySignal))}}}", self._picture),
             web.get(f"{base}/signals", self._serve_signals),
             web.get(f"{base}/still/{{id}}/{{size:small|large}}", self._serve_still),
-            web.get(f"{base}/{CUT_ROUTE}", self._cut),
+            web.get(f"{base}/{TRIM_ROUTE}", self._trim),
             web.post(f"{base}/batch", self._handle_batch),
             web.post(f"{base}/batch/preview", self._serve_caption_preview),
             web.post(f"{base}/cards", self._serve_cards),
@@ -293,8 +293,8 @@ class ReviewRoutes:
         jpeg = await self._media.get_image(item, "large" if request.match_info["size"] == "large" else "small")
         return web.Response(body=jpeg, content_type="image/jpeg", headers={"Cache-Control": "private, max-age=600"})
 
-    async def _cut(self, request: web.Request) -> web.StreamResponse:
-        """Respond with the video or the JSON for the editor in which a reviewer cuts a sample."""
+    async def _trim(self, request: web.Request) -> web.StreamResponse:
+        """Respond with the video or the JSON for the editor in which a reviewer trims a sample."""
         return await handle_editor_request(request, self._run_with_state, self._media)
 
     async def _serve_cards(self, request: web.Request) -> web.Response:
@@ -410,7 +410,7 @@ class ReviewRoutes:
     async def _update_export(self) -> str:
         """Run ``faceloom review --update-export``, and return its output. Raise :class:`UserError` if it fails.
 
-        It runs in a separate process, because cutting clips opens footage and may start Ray.
+        It runs in a separate process, because extracting clips opens footage and may start Ray.
         """
         async with self._update_lock:
             # ``-P`` keeps Python from importing modules from the working directory.

@@ -18,7 +18,7 @@ from faceloom.errors import UserError
 from faceloom.record_types import RowDict
 from faceloom.review.texts import SampleTexts
 from faceloom.shards.decisions.places import read_sample_spans
-from faceloom.shards.decisions.replaced import list_recut_ids
+from faceloom.shards.decisions.replaced import list_retrimmed_ids
 
 
 class ReviewSamples:
@@ -75,17 +75,17 @@ class ReviewSamples:
         return row
 
     def find_recut(self, clip_id: str) -> list[RowDict]:
-        """Return the rows that a sample had, if it was replaced only to apply a cut, and its video is unchanged since."""
-        if pc.index(self.replaced.recut_ids, clip_id).as_py() < 0:  # This spares most lookups the reading of files.
+        """Return the rows that a sample had, if it was replaced only to apply a trim, and its video is unchanged since."""
+        if pc.index(self.replaced.retrimmed_ids, clip_id).as_py() < 0:  # This spares most lookups the reading of files.
             return []
         return list(self._recut_spans.filter(pc.field("clip_id") == clip_id).to_pylist())
 
     @cached_property
     def _recut_spans(self) -> pa.Table:
-        """The samples that were replaced only to apply a cut, without those whose video has been overwritten."""
-        spans = read_sample_spans(self.overview.table.root, sorted(self.replaced.recut_blocks))
-        recut_ids = pa.array(list_recut_ids(self.replaced.read_samples()), pa.string())
-        return spans.filter(pc.is_in(spans["clip_id"], recut_ids))
+        """The samples that were replaced only to apply a trim, without those whose video has been overwritten."""
+        spans = read_sample_spans(self.overview.table.root, sorted(self.replaced.retrimmed_blocks))
+        retrimmed_ids = pa.array(list_retrimmed_ids(self.replaced.read_samples()), pa.string())
+        return spans.filter(pc.is_in(spans["clip_id"], retrimmed_ids))
 
     def align_columns(self, rows: pa.Table) -> list[pa.Array]:
         """Reorder the columns of a table so that they have one value per row of :attr:`spans`.

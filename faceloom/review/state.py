@@ -35,7 +35,7 @@ from faceloom.people.names import normalise_person_name
 from faceloom.people.step import find_people
 from faceloom.review.columns import ReviewColumns
 from faceloom.review.details import SampleDetailCache
-from faceloom.review.own_cuts import ReviewerCuts
+from faceloom.review.own_trims import ReviewerTrims
 from faceloom.review.people import ReviewPeople
 from faceloom.review.rejected import RejectedStretches
 from faceloom.review.samples import ReviewSamples
@@ -45,7 +45,6 @@ from faceloom.runtime.jobs.lease import EXPIRY_S
 from faceloom.runtime.jobs.lease_file import Holder, lease_path, read_holder
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.cuts import list_cuts, read_made_cuts
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     FaceSpan,
@@ -57,6 +56,7 @@ from faceloom.shards.decisions.decisions import (
 )
 from faceloom.shards.decisions.origins import get_sample_place
 from faceloom.shards.decisions.stills import STILLS_NAME
+from faceloom.shards.decisions.trims import list_trims, read_made_trims
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.format.source_identity import SourceNames
@@ -143,8 +143,8 @@ class ReviewState:
         only_exported: Whether a sample is new or kept, but only stands in for a better copy in the export, ``[N]``.
             Training does not get it.
         marks: Maps the place of each marked stretch to ``keep`` (wrongly rejected) or ``drop`` (rightly rejected). The
-            place of a cut that was made from a stretch maps to ``cut``.
-        made_cuts: The cut that has made each sample, by sample id.
+            place of a trim that was made from a stretch maps to ``cut``.
+        made_trims: The trim that has made each sample, by sample id.
         dropped_people: The ids of the people who are dropped.
         source_names: Gives the name by which the page calls a source. Only sources with a face are compared, which
             spares a pass over the ledger.
@@ -158,7 +158,7 @@ class ReviewState:
         self.revision = 0
         self._stamps_by_group: dict[str, list[object]] = {}
         self._rejected: RejectedStretches | None = None
-        self._cuts: ReviewerCuts | None = None
+        self._trims: ReviewerTrims | None = None
         self._unexported_mask: Flags | None = None
         self._is_people_file_stale = False
         self._read_changed_files()
@@ -229,7 +229,7 @@ class ReviewState:
         # Replace the parts of the state.
         if scope_future:
             replaced_samples = samples.replaced.read_samples()
-            self.made_cuts = read_made_cuts(self.dataset, samples.spans, decisions)
+            self.made_trims = read_made_trims(self.dataset, samples.spans, decisions)
 
             # ``instead`` lists the better copies that take a near-duplicate's place. It is null for all other samples.
             self._left_out_reasons, self._substitute_ids = samples.align_columns(
@@ -238,9 +238,9 @@ class ReviewState:
 
             # The resolver finds the samples at the places that decisions name. A decision may be older than these
             # samples, so it also gets those that were replaced when their footage was processed again, and those that
-            # cuts have made.
+            # trims have made.
             self._resolver = DecisionResolver(
-                samples.spans, people.stored, replaced_samples, self.made_cuts, samples.replaced.restored
+                samples.spans, people.stored, replaced_samples, self.made_trims, samples.replaced.restored
             )
             self.find_people = cache(self._resolver.find_people)
             self.columns = ReviewColumns(self.dataset, samples)
@@ -248,7 +248,7 @@ class ReviewState:
         if must_reload_samples or "stills" in changed_groups:
             self.edition = fingerprint(files=ascii([stamps["clips"], stamps["stills"], default_caption]))[:16]
             self._rejected = None
-            self._cuts = None
+            self._trims = None
         self.samples: ReviewSamples = samples
         self.people: ReviewPeople = people
         self.stills = stills
@@ -306,16 +306,16 @@ class ReviewState:
         return self._rejected
 
     @property
-    def cuts(self) -> ReviewerCuts:
-        """The state of the reviewers' cuts. It is read on first use, and again after the dataset or the active cuts
+    def trims(self) -> ReviewerTrims:
+        """The state of the reviewers' trims. It is read on first use, and again after the dataset or the active trims
         have changed.
         """
-        if self._cuts is None:
-            self._cuts = ReviewerCuts(self.dataset, self.decisions, self.made_cuts)
-        return self._cuts
+        if self._trims is None:
+            self._trims = ReviewerTrims(self.dataset, self.decisions, self.made_trims)
+        return self._trims
 
     def find_sample_row(self, clip_id: str) -> int:
-        """Return the row of a sample, even by an id that it had before a cut was applied to it or to a neighbour.
+        """Return the row of a sample, even by an id that it had before a trim was applied to it or to a neighbour.
 
         Raises:
             UserError: If the dataset no longer has the sample.
@@ -334,7 +334,7 @@ class ReviewState:
 
     def get_place(self, sample: Mapping[str, Any]) -> FaceSpan:
         """Return the place by which a decision names a sample, given its row of the table of samples."""
-        return get_sample_place(sample, self.made_cuts)
+        return get_sample_place(sample, self.made_trims)
 
     def get_person_name(self, row: int) -> str:
         """Return the name of the person at ``row``, or an empty string.
@@ -383,12 +383,12 @@ class ReviewState:
         )
 
     def count_unexported(self) -> int:
-        """Return the number of clips that must leave the export, enter it, get another prompt, or be cut again."""
-        return int(self.get_unexported_mask().sum()) + (self.cuts.num_pending if self.exported else 0)
+        """Return the number of clips that must leave the export, enter it, get another prompt, or be extracted again."""
+        return int(self.get_unexported_mask().sum()) + (self.trims.num_pending if self.exported else 0)
 
     def get_unexported_mask(self) -> Flags:
         """Return a mask ``[N]`` of the samples that must leave the export, enter it, or get another prompt. It ignores
-        cuts.
+        trims.
         """
         if self._unexported_mask is None:
             self._unexported_mask = (
@@ -422,8 +422,8 @@ class ReviewState:
         """Recompute the statuses and everything else that depends on the active decisions, and increase :attr:`revision`."""
         self._unexported_mask = None
         self.in_force = list_active_decisions(self.decisions)
-        if self._cuts is not None and self._cuts.in_force != list_cuts(self.in_force):
-            self._cuts = None
+        if self._trims is not None and self._trims.in_force != list_trims(self.in_force):
+            self._trims = None
         self.stills.apply(self.in_force)
         self.verdicts = self._resolver.resolve(self.in_force)
 

@@ -1,6 +1,6 @@
 """List the stills of a dataset for the review page, together with the photos and video frames that gave none.
 
-A still is cut from a photo or a frame. ``stills.parquet`` has a row for each candidate, in which ``time_s`` is null for
+A still is cropped from a photo or a frame. ``stills.parquet`` has a row for each candidate, in which ``time_s`` is null for
 a photo. Each belongs to a face track, which may also be one face in one photo. A face track is *chosen* unless the
 user's choice of people excludes it. Each photo also has a row in the ledger.
 """

@@ -100,7 +100,8 @@ def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> Flags:
         set_places = stored_places.take(pc.index_in(sample_set.rows["clip_id"], stored_places["clip_id"]))
         places.append(with_columns(set_places, file=set_files))
 
-    # Related datasets cut a video alike, so a sample whose place is not exactly known matches only the same cut.
+    # Related datasets divide a video alike, so a sample whose place is not exactly known matches only one with the same
+    # times and face.
     is_in_same_file = mask_shared_places(places[0], places[1], or_possibly=not samples.is_related(held_out))
 
     # ``order`` gives each signature's position among the tracks of both sets. A link joins one track of each, of which

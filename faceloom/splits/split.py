@@ -207,8 +207,8 @@ def _split_groups(
     split_name = name_split(fraction, seed)
     # Count only the samples of chosen people, because training would skip the others.
     sizes = np.bincount(identities.group, identities.chosen).astype(np.int64)
-    # Use two keys per sample: a person's id survives when the footage is cut differently, and a track's id when people
-    # are merged.
+    # Use two keys per sample: a person's id survives when the footage is divided into other samples, and a track's id
+    # when people are merged.
     keys = pa.concat_arrays([hash_ids(get_track_ids(rows)), hash_ids(identities.person)])
     group_of_key = np.tile(identities.group, 2)
     was_held, was_trained = (

@@ -23,7 +23,7 @@ _MAX_FACE_Y = 0.62
 _PHOTO_HEIGHT_IN_FACES = 14.0
 """The height of a photo's framing, in heights of the face. It is enough for a whole body."""
 _BEAM_WIDTH = 8
-"""The number of candidate regions that are kept after each unwanted box has been cut away."""
+"""The number of candidate regions that are kept after each unwanted box has been cropped out."""
 
 
 def expand_face_box(face: Box, beside: float, above: float, below: float) -> Box:
@@ -36,7 +36,7 @@ def expand_face_box(face: Box, beside: float, above: float, below: float) -> Box
 def choose_clear_region(region: Box, face: Box, boxes: Sequence[Box], min_side_px: float) -> Box | None:
     """Return the best part of a region that overlaps none of ``boxes``, or None if no such part is large enough.
 
-    Each box is removed by moving one edge of the region past it, without cutting into the head. A beam search keeps the
+    Each box is removed by moving one edge of the region past it, without crossing the head. A beam search keeps the
     parts that allow the largest well-composed crop.
 
     Args:

@@ -101,7 +101,7 @@ def compute_still_id(source: CuratedSource, still: StillRow) -> str:
     """Return a still's id, which is a hash of its source file, its time and its face box.
 
     The file is identified by its checksum where that is known. The id, and with it a reviewer's decisions, then survive
-    renaming the file or cutting it into other segments.
+    renaming the file or splitting it into other segments.
     """
     file_identity = source.find_checksum() or source.clip.source_key
     return fingerprint(file=file_identity, time_s=still["time_s"], face=still["face"])[:16]
@@ -375,7 +375,7 @@ class _StillsSearch:
         else:
             write_atomic(marker, attempt_id * (num_deaths + 1))
             try:
-                jpeg = self._cut(candidate, row, existing_stills, checker)
+                jpeg = self._extract(candidate, row, existing_stills, checker)
             except Exception as error:
                 row = _make_unsuccessful_row(row, error)
             else:
@@ -386,7 +386,7 @@ class _StillsSearch:
         self._new_rows.append(row)
         return row
 
-    def _cut(
+    def _extract(
         self, candidate: StillCandidate, row: StillRow, existing_stills: Sequence[StillRow], checker: StillChecker
     ) -> bytes:
         """Decode, check and crop a candidate, and return it as a JPEG file.

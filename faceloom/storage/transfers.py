@@ -206,7 +206,9 @@ def attempts(config: StorageConfig) -> Iterator[Attempts]:
 
 
 def read_bytes(path: Path, start: int | None = None, stop: int | None = None) -> bytes:
-    """Return the content of a remote file, or the bytes from ``start`` to ``stop``. A range is cut off at the file's end."""
+    """Return the content of a remote file, or the bytes from ``start`` to ``stop``. A range is truncated at the file's
+    end.
+    """
     if member := _as_member(path):
         return member.read_bytes(start, stop)
     system, key = split_remote_path(path)

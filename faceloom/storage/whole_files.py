@@ -1,4 +1,4 @@
-"""Read, write, list, move and delete local or remote files. A written file is whole or missing, even after a power cut.
+"""Read, write, list, move and delete local or remote files. A written file is whole or missing, even after a power failure.
 
 A local file is written under a temporary name in its own folder, because a rename is atomic only within a file system.
 It is flushed to disk and renamed. Then the folder is flushed too; otherwise a rename could be lost after it was

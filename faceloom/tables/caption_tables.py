@@ -25,7 +25,7 @@ _FILE_HEADINGS = (
 NAME_HEADINGS = (*_FILE_HEADINGS, "of_clip")
 """The headings that may name a file or a sample in a table that the user passes for an existing dataset.
 
-In a dataset's own tables, ``of_clip`` holds the id of the video or segment from which an additional sample was cut.
+In a dataset's own tables, ``of_clip`` holds the id of the video or segment from which an additional sample was extracted.
 """
 _NUM_INSPECTED_ROWS = 100
 """How many rows at the start of a table are inspected to decide what its columns hold."""

@@ -21,8 +21,8 @@ from faceloom.duplicates.groups import find_relations, read_relations
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path, quote_word
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import find_recut_sample_ids
 from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.decisions.trims import find_retrimmed_sample_ids
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, Receipt, TakedownKeys, key_of, read_receipts
@@ -351,8 +351,8 @@ def _choose_tracks_and_people(
             dataset_index, find_face_track_row_ids(root, recognised.matching), recognised.face_tracks_to_remove
         )
         if request.tracks and root not in derived:
-            # A reviewer's cut may have renamed a requested sample. Choose the present samples of its face track too.
-            selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_face_track=True), dataset_index)
+            # A reviewer's trim may have renamed a requested sample. Choose the present samples of its face track too.
+            selection.add_tracks(find_retrimmed_sample_ids(root, request.tracks, of_face_track=True), dataset_index)
     if request.same_person:
         relations = [read_relations(survey.root, survey.record) for survey in surveys if survey.root not in derived]
         missing += selection.add_people(request.same_person, relations)

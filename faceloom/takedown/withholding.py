@@ -15,7 +15,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     TAKEDOWN_DOUBT_RULE,
     FaceSpan,
@@ -25,6 +24,7 @@ from faceloom.shards.decisions.decisions import (
 )
 from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span, read_sample_spans
 from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.decisions.trims import read_made_trims
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.takedown.search.doubts import DoubtfulTrack
 
@@ -108,7 +108,7 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
 
     # Apply the decisions that were not undone to the samples, to learn which are withheld now. None stands for the
     # table of people, without which a decision about a person applies only to its own places.
-    resolver = DecisionResolver(samples, None, None, read_made_cuts(root, samples, decisions), replaced.restored)
+    resolver = DecisionResolver(samples, None, None, read_made_trims(root, samples, decisions), replaced.restored)
     withheld_rows = resolver.resolve(list_active_decisions(decisions)).withheld
     earlier_drops = (
         (decision.time, place)

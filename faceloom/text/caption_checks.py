@@ -1,7 +1,7 @@
 """Heuristics that decide whether a text is usable as a caption.
 
 They reject transcripts, dataset annotations, upload descriptions, and detailed descriptions of a video that is much
-longer than the training samples that are cut from it.
+longer than the training samples that are extracted from it.
 """
 
 import re

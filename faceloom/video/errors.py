@@ -28,7 +28,7 @@ class NoVideoStreamError(VideoError):
 
 
 class TruncatedVideoError(VideoError):
-    """The file is cut short: its index is unreadable, or lists more frames than the file holds."""
+    """The file is truncated: its index is unreadable, or lists more frames than the file holds."""
 
 
 class SpanError(VideoError):

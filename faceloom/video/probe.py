@@ -267,7 +267,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
     for recording, packet in demux_with_recordings(container, stream):
         # In recordings that were concatenated byte by byte, the timestamps of the later ones are shifted.
         is_joined = is_joined or recording.shift != 0
-        # If a file is cut off inside a packet, that packet is still returned, but flagged as corrupt. It only counts
+        # If a file is truncated inside a packet, that packet is still returned, but flagged as corrupt. It only counts
         # when salvaging, or if the container declares no frame count.
         if packet.size and (damage_scanner or not (num_declared_frames and packet.is_corrupt)):
             if damage_scanner:

@@ -1,4 +1,4 @@
-"""Cut the square face crop that SMIRK's encoder sees, as its released code does (``demo.py`` of georgeretsi/smirk)."""
+"""Extract the square face crop that SMIRK's encoder sees, as its released code does (``demo.py`` of georgeretsi/smirk)."""
 
 import cv2
 import numpy as np
@@ -25,7 +25,7 @@ def face_crop(points_px: AnyFloats) -> NDArray[np.float64]:
     return np.hstack([np.eye(2) * size / (SIDE - 1), corner[:, None]])
 
 
-def cut(frame: NDArray[np.uint8], crop: AnyFloats, *, averaged: bool = False) -> NDArray[np.uint8]:
+def apply_crop(frame: NDArray[np.uint8], crop: AnyFloats, *, averaged: bool = False) -> NDArray[np.uint8]:
     """Sample SMIRK's crop, ``[224, 224, 3]``, from ``frame[H, W, 3]``.
 
     Sampling is bilinear, pixels outside the frame are black, and values are rounded down to integers.

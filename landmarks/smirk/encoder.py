@@ -16,7 +16,7 @@ from torch import nn
 from faceloom.array_types import AnyFloats
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults
-from faceloom.landmarks.smirk.crop import cut, face_crop
+from faceloom.landmarks.smirk.crop import apply_crop, face_crop
 from faceloom.landmarks.smirk.motion import EYELIDS, JAW, PARAMETERS, SHAPE, SmirkMotion
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.state_dicts import load_state_dict
@@ -63,7 +63,7 @@ class SmirkEncoder:
             frames: T RGB images ``[H, W, 3]``.
             points: The landmarks, ``[T, 478, 2 or 3]``, normalised to the images.
             found: Whether each frame has a face, ``[T]``.
-            averaged: Downscale large faces by averaging before cropping (:func:`faceloom.landmarks.smirk.crop.cut`).
+            averaged: Downscale large faces by averaging before cropping (:func:`faceloom.landmarks.smirk.crop.apply_crop`).
                 This is meant for portraits, because SkyReels-A1's release samples videos without it.
 
         Raises:
@@ -87,7 +87,7 @@ class SmirkEncoder:
             if has_face:
                 height, width = frame.shape[:2]
                 crops.append(face_crop(face_points[:, :2] * [width, height]))
-                pending_images.append(cut(frame, crops[-1], averaged=averaged))
+                pending_images.append(apply_crop(frame, crops[-1], averaged=averaged))
             if len(pending_images) == _BATCH_SIZE:
                 encode_pending_images()
         if pending_images:

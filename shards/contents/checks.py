@@ -42,7 +42,7 @@ def make_read_check(read: Callable[[Path], object]) -> Callable[[Path, str, Data
 
 
 def read_decisions_strictly(root: Path) -> None:
-    """Read the reviewers' decisions, and raise :class:`UserError` if they are damaged or their last line is cut off.
+    """Read the reviewers' decisions, and raise :class:`UserError` if they are damaged or their last line is truncated.
 
     Other readers ignore half a last line, which a killed review may leave. But in a dataset without an inventory, it
     may mean that more was lost.

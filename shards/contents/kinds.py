@@ -17,10 +17,10 @@ from typing import Literal
 from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER
 from faceloom.shards.contents import carry_over, checks, columns, erasure
 from faceloom.shards.dataset import (
+    EARLY_CLIPS_FOLDER,
     LEDGER_FOLDER,
     LENGTHS_NAME,
     NEXT_RECORD_NAME,
-    PRECUT_FOLDER,
     RECORD_NAME,
     SHARD_FOLDER,
     TELEMETRY_FOLDER,
@@ -234,12 +234,12 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(SIDES_NAME, checks.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed. In order: the record of a run that adds videos, the
     # progress of replacing captions, files that are about to replace others, a small dataset for estimating a run's
-    # cost, export clips that were cut during curation, lock files, and the states of commands.
+    # cost, export clips that were extracted during curation, lock files, and the states of commands.
     DatasetFileKind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasure.erase_rows, "left"),
     DatasetFileKind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
-    DatasetFileKind(PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind(EARLY_CLIPS_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
     DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasure.erase_job_message, "left"),
 )

@@ -7,8 +7,8 @@ Terms of this package:
 
 - A *place* (:class:`FaceSpan`) is a time span of one face in a source. A decision names its subject by places, and is
   *active* unless it has been undone. The scope of a decision about one sample is stored as ``clip``.
-- A *cut* is a decision that turns a chosen time span into a sample. A sample's *origin* is its span before any cut.
-- A replaced row is *recut* if it was replaced only for a cut, so that its footage is unchanged, and *outdated* if its
+- A *trim* is a decision that turns a chosen time span into a sample. A sample's *origin* is its span before any trim.
+- A replaced row is *retrimmed* if it was replaced only for a trim, so that its footage is unchanged, and *outdated* if its
   source may show something else now. It is *restored* if its video was overwritten, but it counts again at the user's
   request.
 """

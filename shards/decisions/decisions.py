@@ -66,8 +66,8 @@ class FaceSpan(BaseModel):
             a sample without a stretch, as in a repacked dataset.
         file: The checksum of the video that the reviewer saw, if that has been overwritten since. The place is then
             found only by ``sample``, even if it has a time.
-        origin_s: The time span that the sample had before any cut moved it. A decision that has it follows the sample
-            through cuts, and does not reach other samples that are moved there.
+        origin_s: The time span that the sample had before any trim moved it. A decision that has it follows the sample
+            through trims, and does not reach other samples that are moved there.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -176,7 +176,7 @@ class ReviewDecision(BaseModel):
     Attributes:
         time: When the decision was made, in UTC. It is empty if a hand-written line gives none.
         rule: The filter that rejected a stretch, or that should have rejected a sample.
-        crop: The crop of a cut, as x0, y0, x1 and y1 in fractions of the frame. If None, the build chooses it.
+        crop: The crop of a trim, as x0, y0, x1 and y1 in fractions of the frame. If None, the build chooses it.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -195,7 +195,7 @@ class ReviewDecision(BaseModel):
 
     @model_validator(mode="after")
     def _validate_fields(self) -> Self:
-        """Raise ``ValueError`` if the scope does not suit the action, a required field is missing, or a cut or crop is
+        """Raise ``ValueError`` if the scope does not suit the action, a required field is missing, or a trim or crop is
         invalid.
         """
         if self.of not in _SCOPES_BY_ACTION[self.action]:
@@ -302,12 +302,12 @@ def _hash_to_id(data: bytes) -> str:
 
 
 def _iter_parsed_lines(data: bytes) -> Iterator[ReviewDecision | None]:
-    """Yield the decision in each non-empty line of the file, and None for a last line that is cut off.
+    """Yield the decision in each non-empty line of the file, and None for a last line that is truncated.
 
     Raises:
         ValueError: If a line is invalid. The message names the line, its fault and the fix.
     """
-    # An editor on Windows may have saved the file as UTF-16, and a power cut may leave zeros at its end.
+    # An editor on Windows may have saved the file as UTF-16, and a power failure may leave zeros at its end.
     if data.strip(b"\0") and not (encoding := json.detect_encoding(data)).startswith("utf-8"):
         data = data.decode(encoding, "replace").encode()
     lines = data.rstrip(b"\0").splitlines(keepends=True)
@@ -319,7 +319,7 @@ def _iter_parsed_lines(data: bytes) -> Iterator[ReviewDecision | None]:
         except ValidationError as error:
             first_error = error.errors()[0]
 
-            # A line was cut off by a kill only if it lacks its line break and begins as Faceloom's own lines do.
+            # A line was truncated by a kill only if it lacks its line break and begins as Faceloom's own lines do.
             is_incomplete = first_error["type"] == "json_invalid" and "EOF while parsing" in first_error["msg"]
             if is_incomplete and not raw_line.endswith((b"\n", b"\r")) and line.startswith(b'{"time": '[: len(line)]):
                 yield None

@@ -7,7 +7,7 @@ A sample is left out if:
 - it shows somebody whom ``--person`` did not choose;
 - it is a worse copy.
 
-The last two reasons do not apply to a sample that a reviewer has cut by hand. A worse copy is also used after all if one
+The last two reasons do not apply to a sample that a reviewer has trimmed by hand. A worse copy is also used after all if one
 of its better samples is replaced or not chosen, or if one is dropped and a reviewer has approved the copy.
 
 Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples.
@@ -27,9 +27,9 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.id_index import is_among
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.decisions.cuts import read_cut_samples
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.sample_places import SAMPLE_ID_COLUMNS, iter_sample_spans
+from faceloom.shards.decisions.trims import read_trimmed_samples
 from faceloom.shards.decisions.verdicts import find_dropped_and_kept
 from faceloom.shards.side_tables.people import has_person_choice, read_people
 from faceloom.shards.side_tables.worse_copies import read_copies, select_worse_copies
@@ -76,7 +76,7 @@ def read_left_out(
     replaced = read_replaced(root) if replaced is None else replaced
     barred = read_barred(root, blocks, replaced) if barred is None else barred
     not_chosen, worse_copies = (
-        _exclude_cut_samples(root, rows, replaced)
+        _exclude_trimmed_samples(root, rows, replaced)
         for rows in (_read_not_chosen(root, blocks), _read_worse_copies(root, copies))
     )
 
@@ -127,7 +127,7 @@ def read_dropped(
     """Return a row of :data:`SCHEMA` for each sample that a reviewer has dropped, and for its worse copies.
 
     A fault in the image is also in the copies. So a copy takes the place of a dropped sample only if a reviewer has
-    kept or cut it. Replaced samples never count as dropped.
+    kept or trimmed it. Replaced samples never count as dropped.
 
     Args:
         blocks: The blocks in which to look for dropped samples, or None for all. Their worse copies may be in any
@@ -148,7 +148,7 @@ def read_dropped(
     # Take the worse copies that are not themselves dropped, approved or replaced, and of these the ones with a dropped
     # better sample. They get no substitute, so they stay out in any case.
     copies = reduce(_exclude_rows, (dropped_rows, approved_samples, replaced), _read_worse_copies(root, copies))
-    copies = _exclude_cut_samples(root, copies.filter(_has_substitute_among(copies, dropped_rows["clip_id"])))
+    copies = _exclude_trimmed_samples(root, copies.filter(_has_substitute_among(copies, dropped_rows["clip_id"])))
     return pa.concat_tables(
         [dropped_rows, make_left_out_rows(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_SUFFIX, ""))]
     )
@@ -198,7 +198,7 @@ def group_ids_by_block(rows: pa.Table) -> dict[int, str]:
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
 
-    # Cut the sorted ids into one list per block, at the first row of each block.
+    # Split the sorted ids into one list per block, at the first row of each block.
     blocks, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
     ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), sorted_rows["clip_id"].combine_chunks())
     return dict(zip(blocks.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
@@ -261,12 +261,12 @@ def _read_worse_copies(root: Path, copies: pa.Table | None) -> pa.Table:
     )
 
 
-def _exclude_cut_samples(root: Path, rows: pa.Table, replaced: ReplacedRows | None = None) -> pa.Table:
-    """Return ``rows`` without the samples that a reviewer has cut by hand, because those are wanted."""
+def _exclude_trimmed_samples(root: Path, rows: pa.Table, replaced: ReplacedRows | None = None) -> pa.Table:
+    """Return ``rows`` without the samples that a reviewer has trimmed by hand, because those are wanted."""
     if not len(rows):
         return rows
     replaced = read_replaced(root) if replaced is None else replaced
-    return _exclude_rows(rows, read_cut_samples(root, replaced, sorted(rows["part"].unique().to_pylist())))
+    return _exclude_rows(rows, read_trimmed_samples(root, replaced, sorted(rows["part"].unique().to_pylist())))
 
 
 def _exclude_rows(rows: pa.Table, others: pa.Table) -> pa.Table:

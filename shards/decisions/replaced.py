@@ -38,10 +38,10 @@ def list_replaced_ids(revisions: Iterable[Revision]) -> pa.Array:
 
 
 def select_outdated(samples: pa.Table) -> pa.Table:
-    """Return the replaced samples whose source may show something else now, as opposed to those that were only recut.
+    """Return the replaced samples whose source may show something else now, as opposed to those that were only retrimmed.
 
-    A recut sample is outdated too if its source has changed after the cut. That is assumed if the same source has a
-    sample in the same or a later block that was replaced for another reason than a cut.
+    A retrimmed sample is outdated too if its source has changed after the trim. That is assumed if the same source has a
+    sample in the same or a later block that was replaced for another reason than a trim.
 
     Args:
         samples: The result of :meth:`ReplacedRows.read_samples`.
@@ -50,7 +50,7 @@ def select_outdated(samples: pa.Table) -> pa.Table:
         return samples
 
     # The samples are in the order of their blocks, so the mapping ends up with each source's last block that was not
-    # merely recut.
+    # merely retrimmed.
     rows = samples.select(["dataset", "source_key", "part", "recut"]).to_pylist()
     last_changed_block = {(row["dataset"], row["source_key"]): row["part"] for row in rows if not row["recut"]}
     return samples.filter(
@@ -58,7 +58,7 @@ def select_outdated(samples: pa.Table) -> pa.Table:
     )
 
 
-def list_recut_ids(samples: pa.Table) -> set[str]:
+def list_retrimmed_ids(samples: pa.Table) -> set[str]:
     """Return the ids of the replaced samples whose footage is unchanged, given the result of
     :meth:`ReplacedRows.read_samples`.
     """
@@ -76,7 +76,7 @@ class ReplacedRows:
         restored: The ids of rows that were replaced because their video was overwritten, but count again at the user's
             request. They are not in ``ids``, unless they are unlisted.
         unlisted_ids: The ids of the rows whose entries were removed from the manifest.
-        recut_ids: The ids of the rows that were replaced for a reviewer's cut.
+        retrimmed_ids: The ids of the rows that were replaced for a reviewer's trim.
     """
 
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
@@ -91,9 +91,9 @@ class ReplacedRows:
         self.ids = list_replaced_ids(revisions)
         self.restored = frozenset(record.restored if record else ())
         self.unlisted_ids = list_replaced_ids(filter(None, [record.unlisted if record else None]))
-        self.recut_ids = list_replaced_ids(revision for revision in revisions if revision.recut)
-        self.recut_blocks = {block for revision in revisions if revision.recut for block in revision.parts}
-        """The blocks that hold the rows of ``recut_ids``."""
+        self.retrimmed_ids = list_replaced_ids(revision for revision in revisions if revision.recut)
+        self.retrimmed_blocks = {block for revision in revisions if revision.recut for block in revision.parts}
+        """The blocks that hold the rows of ``retrimmed_ids``."""
 
     def __bool__(self) -> bool:
         return bool(len(self.ids))
@@ -121,8 +121,8 @@ class ReplacedRows:
         """Return the replaced samples in ``blocks``, or in all blocks, as rows of :data:`SAMPLE_SPANS_SCHEMA` without
         times or faces.
 
-        The added column ``recut`` says whether a sample was only recut. Unlisted samples count as recut, because their
-        footage is the same.
+        The added column ``recut`` says whether a sample was only retrimmed. Unlisted samples count as retrimmed,
+        because their footage is the same.
 
         Raises:
             UserError: If the ledger is damaged.
@@ -131,7 +131,7 @@ class ReplacedRows:
         samples = pa.concat_tables(
             [SAMPLE_SPANS_SCHEMA.empty_table(), *(extract_sample_spans(rows, block) for block, rows in fragments)]
         )
-        same_footage_ids = pa.concat_arrays([self.recut_ids, self.unlisted_ids])
+        same_footage_ids = pa.concat_arrays([self.retrimmed_ids, self.unlisted_ids])
         return samples.append_column("recut", pc.is_in(samples["clip_id"], same_footage_ids))
 
     def count_clips(self) -> int:

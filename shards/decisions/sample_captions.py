@@ -12,10 +12,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
+from faceloom.shards.decisions.trims import read_made_trims
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.inventory import LostFile, read_inventory
 from faceloom.shards.side_tables.captions import (
@@ -53,7 +53,7 @@ class SampleCaptions:
         self.trigger = None if prompts is None else prompts.trigger
         decisions = read_decisions(root) if reviewed else []
         self._decisions = [decision for decision in list_active_decisions(decisions) if decision.action == "caption"]
-        self._cuts = [decision for decision in decisions if decision.action == "cut"]
+        self._trims = [decision for decision in decisions if decision.action == "cut"]
 
         # Samples are replaced when their manifest entry is processed again, and restored if they count again after
         # that. The replaced samples show whether a video has changed since a reviewer captioned it, so they are read
@@ -119,9 +119,9 @@ class SampleCaptions:
             return {}
 
         # Captions do not depend on the people, who are passed as None. The result is keyed by the row in `samples`.
-        cuts = read_made_cuts(self._root, samples, self._cuts)
+        trims = read_made_trims(self._root, samples, self._trims)
         texts = (
-            DecisionResolver(samples, None, self._replaced, cuts, self._restored).resolve(relevant_decisions).captions
+            DecisionResolver(samples, None, self._replaced, trims, self._restored).resolve(relevant_decisions).captions
         )
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 

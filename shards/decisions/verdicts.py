@@ -22,7 +22,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     TAKEDOWN_DOUBT_RULE,
     FaceSpan,
@@ -30,7 +29,7 @@ from faceloom.shards.decisions.decisions import (
     list_active_decisions,
     read_decisions,
 )
-from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_cut_origin, get_sample_place, is_at_origin
+from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_sample_place, get_trim_origin, is_at_origin
 from faceloom.shards.decisions.places import (
     OVERLAP_TOLERANCE_S,
     SAMPLE_SPANS_SCHEMA,
@@ -38,8 +37,9 @@ from faceloom.shards.decisions.places import (
     is_same_face,
     read_sample_spans,
 )
-from faceloom.shards.decisions.replaced import list_recut_ids, read_replaced, select_outdated
+from faceloom.shards.decisions.replaced import list_retrimmed_ids, read_replaced, select_outdated
 from faceloom.shards.decisions.sample_places import SAMPLE_ID_COLUMNS, iter_sample_spans
+from faceloom.shards.decisions.trims import read_made_trims
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.reviewed_people import get_decision_targets
 
@@ -107,8 +107,8 @@ def read_verdicts(
     people = read_people(root, PEOPLE_SPAN_COLUMNS) if any(decision.of == "person" for decision in decisions) else None
     samples = read_sample_spans(root, blocks)
     replaced = read_replaced(root)
-    cuts = read_made_cuts(root, samples, all_decisions)
-    return DecisionResolver(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).resolve(
+    trims = read_made_trims(root, samples, all_decisions)
+    return DecisionResolver(samples, people, replaced.read_samples(replaced_in), trims, replaced.restored).resolve(
         decisions
     )
 
@@ -169,8 +169,8 @@ def find_dropped_and_kept(
         )
 
     # For the samples of the named sources, the full resolution overrides that result.
-    cuts = read_made_cuts(root, named_source_samples, all_decisions)
-    verdicts = DecisionResolver(named_source_samples, face_tracks, replaced, cuts, restored).resolve(decisions)
+    trims = read_made_trims(root, named_source_samples, all_decisions)
+    verdicts = DecisionResolver(named_source_samples, face_tracks, replaced, trims, restored).resolve(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(
         np.arange(len(named_source_samples)), list(verdicts.drops)
     )
@@ -248,7 +248,7 @@ class DecisionResolver:
         people: The :data:`PEOPLE_SPAN_COLUMNS` of ``people.parquet``. If it is None or empty, a decision about a person
             applies only to its own places.
         replaced: The dataset's replaced samples.
-        cuts: The cut that has made each sample, by sample id, as :func:`read_made_cuts` returns them.
+        trims: The trim that has made each sample, by sample id, as :func:`read_made_trims` returns them.
         restored: The ids of the restored samples. They share only the name of their source with the other samples, not
             its footage.
     """
@@ -258,16 +258,16 @@ class DecisionResolver:
         samples: pa.Table,
         people: pa.Table | None,
         replaced: pa.Table | None = None,
-        cuts: Mapping[str, ReviewDecision] | None = None,
+        trims: Mapping[str, ReviewDecision] | None = None,
         restored: Collection[str] = (),
     ) -> None:
         self._restored = restored
-        self._cut_by_sample = cuts or {}
+        self._trim_by_sample = trims or {}
         replaced = SAMPLE_SPANS_SCHEMA.empty_table() if replaced is None else replaced
         outdated_samples = select_outdated(replaced)
         self._outdated_ids = set(outdated_samples["clip_id"].to_pylist())
         """The replaced samples whose source may show something else now."""
-        self._recut_ids = list_recut_ids(replaced)
+        self._retrimmed_ids = list_retrimmed_ids(replaced)
         """The replaced samples whose footage is unchanged."""
         self._changed_sources = set(
             zip(outdated_samples["dataset"].to_pylist(), outdated_samples["source_key"].to_pylist(), strict=True)
@@ -288,10 +288,10 @@ class DecisionResolver:
           holds until all of that overlap is kept again.
         - A sample is approved once decisions to keep samples cover all of it.
         - A caption applies to the samples that lie mostly within the sample that the reviewer saw.
-        - A decision that stores the origin of its sample follows that sample through cuts, and through their undoing.
-        - A reviewer may drop or keep the sample of a cut that this dataset has not made, for example because a build
-          with other settings refused the cut. The decision then applies to the samples that overlap the cut's footage.
-        - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
+        - A decision that stores the origin of its sample follows that sample through trims, and through their undoing.
+        - A reviewer may drop or keep the sample of a trim that this dataset has not made, for example because a build
+          with other settings refused the trim. The decision then applies to the samples that overlap the trim's footage.
+        - A trim frees the sample that it made from earlier drops. A trim that is waiting or was refused frees nothing.
         """
         self._index_decisions(
             [
@@ -308,14 +308,14 @@ class DecisionResolver:
         unapproved_spans: dict[int, _Spans] = {}
         unmade_places = self._group_unmade_places(decisions)
         for decision in filter(_is_about_samples, decisions):
-            spans_by_row = self._find_rows_at_unmade_cuts(decision, unmade_places) | self._find_affected_rows(decision)
+            spans_by_row = self._find_rows_at_unmade_trims(decision, unmade_places) | self._find_affected_rows(decision)
             for row, spans in spans_by_row.items():
                 if decision.action == "drop":
                     active_drops.setdefault(row, []).append((decision, spans))
                     unapproved_spans.pop(row, None)
                 elif decision.action == "cut":
-                    cut = self._cut_by_sample.get(self._samples["clip_id"][row].as_py())
-                    if cut is not None and cut.id == decision.id:
+                    trim = self._trim_by_sample.get(self._samples["clip_id"][row].as_py())
+                    if trim is not None and trim.id == decision.id:
                         active_drops.pop(row, None)
                 elif decision.action == "keep":
                     remaining_drops = (
@@ -357,7 +357,7 @@ class DecisionResolver:
         return people_of(decision, self._face_track_index, self._people)
 
     def find_sample(self, place: FaceSpan) -> list[int]:
-        """Return the rows that the sample at ``place`` has now, even if cuts have moved it or given it another id."""
+        """Return the rows that the sample at ``place`` has now, even if trims have moved it or given it another id."""
         return list(self._find_place_rows(place, MIN_SAME_SAMPLE_OVERLAP))
 
     def _can_lift_drop(self, keep: ReviewDecision, drop: ReviewDecision) -> bool:
@@ -383,11 +383,11 @@ class DecisionResolver:
         sample = self._samples["clip_id"][row].as_py()
 
         # In a changed source, one of three things must hold: the place names no sample and this one is not outdated;
-        # the sample that was seen has only been recut; or it is this very sample.
+        # the sample that was seen has only been retrimmed; or it is this very sample.
         return any(
             (place.dataset, place.source) not in self._changed_sources
             or (place.sample is None and sample not in self._outdated_ids)
-            or place.sample in self._recut_ids
+            or place.sample in self._retrimmed_ids
             or place.sample == sample
             for place in decision.places
         )
@@ -424,38 +424,38 @@ class DecisionResolver:
         return spans_by_row
 
     def _group_unmade_places(self, decisions: Sequence[ReviewDecision]) -> dict[tuple[str, str], list[FaceSpan]]:
-        """Return, by source, the places of the cuts among ``decisions`` that have made no sample of the present footage."""
-        made_cut_ids = {
-            cut.id
-            for sample, cut in self._cut_by_sample.items()
+        """Return, by source, the places of the trims among ``decisions`` that have made no sample of the present footage."""
+        made_trim_ids = {
+            trim.id
+            for sample, trim in self._trim_by_sample.items()
             if sample not in self._outdated_ids and sample not in self._restored
         }
         places = defaultdict(list)
         for decision in decisions:
-            if decision.action == "cut" and decision.id not in made_cut_ids:
+            if decision.action == "cut" and decision.id not in made_trim_ids:
                 for place in decision.without_overwritten().places:
-                    origin_s = get_cut_origin(decision, place.source)
+                    origin_s = get_trim_origin(decision, place.source)
                     places[place.dataset, place.source].append(place.model_copy(update={"origin_s": origin_s}))
         return places
 
-    def _find_rows_at_unmade_cuts(
+    def _find_rows_at_unmade_trims(
         self, decision: ReviewDecision, unmade_places: Mapping[tuple[str, str], Sequence[FaceSpan]]
     ) -> dict[int, _Spans]:
-        """Return the rows that a drop or keep reaches if its sample came from a cut that this dataset has not made.
+        """Return the rows that a drop or keep reaches if its sample came from a trim that this dataset has not made.
 
-        That happens if a build with other settings refuses the cut. The decision then applies to the samples that
+        That happens if a build with other settings refuses the trim. The decision then applies to the samples that
         curation has chosen by itself in the same footage. The result maps the row of each of these to its overlap with
-        the decision's place. It must not be cached, because undoing the cut changes it.
+        the decision's place. It must not be cached, because undoing the trim changes it.
         """
         spans_by_row: dict[int, _Spans] = {}
         for place in decision.places if decision.of == "clip" and decision.action in ("drop", "keep") else ():
             if any(
-                place.origin_s == cut_place.origin_s and is_at_origin(cut_place.span_s, place.span_s)
-                for cut_place in unmade_places.get((place.dataset, place.source), ())
+                place.origin_s == trim_place.origin_s and is_at_origin(trim_place.span_s, place.span_s)
+                for trim_place in unmade_places.get((place.dataset, place.source), ())
             ):
-                cut_rows = self._cut_places.get((place.dataset, place.source), {})
+                trim_rows = self._trim_places.get((place.dataset, place.source), {})
                 for row, spans in self._find_overlapping_rows(place, 0.0).items():
-                    if row not in cut_rows and self._is_same_file(row, place):
+                    if row not in trim_rows and self._is_same_file(row, place):
                         spans_by_row[row] = (*spans_by_row.get(row, ()), *spans)
         return spans_by_row
 
@@ -467,14 +467,14 @@ class DecisionResolver:
         return {row: self._get_overlap_span(row, place) for row in rows.tolist()}
 
     def _find_place_rows(self, place: FaceSpan, min_overlap: float) -> dict[int, _Spans]:
-        """Map each sample that a decision about the sample at ``place`` concerns to the affected spans, following cuts.
+        """Map each sample that a decision about the sample at ``place`` concerns to the affected spans, following trims.
 
         Args:
-            min_overlap: The fraction of a sample that must lie within the place, unless a cut has moved either.
+            min_overlap: The fraction of a sample that must lie within the place, unless a trim has moved either.
         """
         if place.t0_s is None or place.file:
             return self._find_overlapping_rows(place, min_overlap)
-        cut_places = self._cut_places.get((place.dataset, place.source), {})
+        trim_places = self._trim_places.get((place.dataset, place.source), {})
 
         if place.origin_s:
             # Compare origins only. A sample that was merely moved over this one, or away from it, is another sample.
@@ -482,34 +482,34 @@ class DecisionResolver:
             rows = self._find_overlapping_rows(
                 at_origin, min_overlap if at_origin == place else MIN_SAME_SAMPLE_OVERLAP
             )
-            rows = {row: spans for row, spans in rows.items() if row not in cut_places}
+            rows = {row: spans for row, spans in rows.items() if row not in trim_places}
         else:
             rows = self._find_overlapping_rows(place, min_overlap)
 
-        # Add the samples that cuts have made from the sample at `place`. This needs an `origin_s` in the place or in
-        # the cut. If neither has one, as in decisions from before origins were stored, only the match by time above
+        # Add the samples that trims have made from the sample at `place`. This needs an `origin_s` in the place or in
+        # the trim. If neither has one, as in decisions from before origins were stored, only the match by time above
         # applies.
-        made_by = self._cut_by_sample.get(str(place.sample))
-        origin_s = place.origin_s or (get_cut_origin(made_by, place.source) if made_by else place.span_s)
-        for row, cut_place in cut_places.items():
-            cut = self._cut_by_sample[str(cut_place.sample)]
+        made_by = self._trim_by_sample.get(str(place.sample))
+        origin_s = place.origin_s or (get_trim_origin(made_by, place.source) if made_by else place.span_s)
+        for row, trim_place in trim_places.items():
+            trim = self._trim_by_sample[str(trim_place.sample)]
             if (
-                (place.origin_s or cut.places[0].origin_s)
-                and is_at_origin(origin_s, cut_place.origin_s or cut_place.span_s)
-                and is_same_face(place.face, cut_place.face)
+                (place.origin_s or trim.places[0].origin_s)
+                and is_at_origin(origin_s, trim_place.origin_s or trim_place.span_s)
+                and is_same_face(place.face, trim_place.face)
             ):
                 rows[row] = self._get_whole_span(row)
         return rows
 
     @cached_property
-    def _cut_places(self) -> dict[tuple[str, str], dict[int, FaceSpan]]:
-        """The places, with their origins, of the samples that cuts have made, by source and then by row."""
-        if not self._cut_by_sample:
+    def _trim_places(self) -> dict[tuple[str, str], dict[int, FaceSpan]]:
+        """The places, with their origins, of the samples that trims have made, by source and then by row."""
+        if not self._trim_by_sample:
             return {}
-        rows = np.flatnonzero(pc.is_in(self._samples["clip_id"], pa.array(list(self._cut_by_sample))))
+        rows = np.flatnonzero(pc.is_in(self._samples["clip_id"], pa.array(list(self._trim_by_sample))))
         places = defaultdict[tuple[str, str], dict[int, FaceSpan]](dict)
         for row, sample in zip(rows.tolist(), self._samples.take(rows).to_pylist(), strict=True):
-            places[sample["dataset"], sample["source_key"]][row] = get_sample_place(sample, self._cut_by_sample)
+            places[sample["dataset"], sample["source_key"]][row] = get_sample_place(sample, self._trim_by_sample)
         return places
 
     @cached_property

@@ -1,15 +1,15 @@
 """Define the ledger columns that a block may lack. Readers see them as null in such a block.
 
-A *cut* is a span that a reviewer has chosen to become a sample.
+A *trim* is a span that a reviewer has chosen to become a sample.
 """
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-CUT_COLUMN = "review_cut"
-"""The column with the id of the review decision that cut a sample, if there is one."""
-TRIED_CUTS_COLUMN = "review_cuts_tried"
-"""The column, in a manifest entry's own row, with a JSON object that maps the id of each cut to why it was refused, or
+TRIM_COLUMN = "review_cut"
+"""The column with the id of the review decision that trimmed a sample, if there is one."""
+TRIED_TRIMS_COLUMN = "review_cuts_tried"
+"""The column, in a manifest entry's own row, with a JSON object that maps the id of each trim to why it was refused, or
 to null.
 """
 MADE_BY_COLUMN = "made_by"
@@ -59,7 +59,7 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES_TYPE,
-        **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with", MADE_BY_COLUMN), pa.string()),
+        **dict.fromkeys((TRIM_COLUMN, TRIED_TRIMS_COLUMN, "failed_with", MADE_BY_COLUMN), pa.string()),
     }
 )
 """The names and types of the columns that a block may lack. ``docs/reference/format.md`` describes the ledger's

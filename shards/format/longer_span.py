@@ -4,7 +4,7 @@ from typing import Any
 
 
 def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
-    """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
+    """Return the metadata of the time span from which a clip of ``frames`` frames is extracted.
 
     This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
     around it. In that case the entries of the longer span, such as its crop, replace the sample's. The span's ``pts_s``

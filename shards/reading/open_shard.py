@@ -6,7 +6,7 @@ of an array in place (``preadv``; the header of the array's file goes to a scrat
 Files are read, not memory-mapped. For data that is used once, a mapping is no faster: 4.5 MB members on tmpfs take 0.8
 to 1.0 ms with a fresh mapping and 0.7 to 0.9 ms with ``preadv``. A mapping takes 0.3 to 0.45 ms if the pages have been
 touched before, which is rare in an epoch. A mapping also makes a process seem to grow by all it has read. And if a file
-is cut short, a mapping kills the process (SIGBUS), while a read just returns less.
+is truncated, a mapping kills the process (SIGBUS), while a read just returns less.
 """
 
 import io
@@ -101,7 +101,7 @@ class OpenField:
             The filled buffer.
 
         Raises:
-            DamageError: If the member cannot be read, is cut short or is altered.
+            DamageError: If the member cannot be read, is truncated or is altered.
             UserError: If ``target`` does not have the size of the array.
         """
         tar_row = self.places[sample]

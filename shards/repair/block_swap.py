@@ -303,7 +303,7 @@ def _may_have_former_samples(root: Path, record: DatasetRecord, block: int) -> b
     """Return whether a damaged block may have had samples from the older algorithms with which the dataset was begun.
 
     That holds for every block that none of the record's later ``runs`` lists. A block of a later run has such samples
-    only if a reviewer's cut has copied them into it. Their ledger rows then have a null ``made_by``.
+    only if a reviewer's trim has copied them into it. Their ledger rows then have a null ``made_by``.
     """
     if not any(block in run.blocks for run in record.runs):
         return True

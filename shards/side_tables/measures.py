@@ -209,7 +209,7 @@ class MeasureRecord(SealedRecord):
         not seen.
 
         Such rows have null values even if the table names them, so a condition that is meant to keep them out would let
-        them through. They appear when footage is added, changed or cut again, and may appear in a repair.
+        them through. They appear when footage is added, changed or trimmed, and may appear in a repair.
         """
         if self.declaration is not None or not self.complete:
             return False

@@ -71,7 +71,7 @@ def test_percentiles_are_those_of_the_clips_of_the_manifest(corpus: Path, name: 
 
 
 def test_a_lower_limit_leaves_out_the_lowest_and_an_upper_one_a_tenth_of_that(corpus: Path) -> None:
-    cuts = calibrate(corpus, quantile=0.2).cuts
+    cuts = calibrate(corpus, quantile=0.2).cutoffs
     heights, yaws = column(corpus, "face_height_px"), column(corpus, "yaw_p95_deg")
     assert np.mean(heights < cuts["character.min_face_px"]) == pytest.approx(0.2, abs=0.006)
     assert np.mean(yaws > cuts["motion.max_yaw_deg"]) == pytest.approx(0.02, abs=0.006)
@@ -93,7 +93,7 @@ def test_a_rule_that_is_off_passes_every_clip_and_stays_off(corpus: Path, monkey
     found = calibrate(corpus, ["yaw_p95_deg", "roll_p95_deg"], 0.1)
     ((limit, share, cut),) = found.statistics[0].limits
     assert (limit.setting, limit.threshold, share, cut) == ("motion.max_yaw_deg", None, 1.0, None)
-    assert list(found.cuts) == ["motion.max_roll_deg"]
+    assert list(found.cutoffs) == ["motion.max_roll_deg"]
     (line,) = [line for line in calibration_lines(found) if line.startswith("yaw_p95_deg")]
     assert line.endswith("  off: 100.0%")
 
@@ -102,13 +102,13 @@ def test_a_setting_of_two_statistics_cuts_by_the_one_that_cuts_less(corpus: Path
     found = calibrate(corpus, quantile=0.1)
     cuts = [cut for row in found.statistics for limit, _, cut in row.limits if limit.setting == "motion.max_pitch_deg"]
     assert len(cuts) == 2
-    assert found.cuts["motion.max_pitch_deg"] == max(cut for cut in cuts if cut is not None)
+    assert found.cutoffs["motion.max_pitch_deg"] == max(cut for cut in cuts if cut is not None)
 
 
 def test_a_lower_limit_is_never_proposed_inside_the_noise(tmp_path: Path) -> None:
     still = [{**GOOD, "head_range_deg": 0.01 * n, "jaw_open_range": 0.5 + 0.001 * n} for n in range(200)]
     write(tmp_path, [Decision(clip(n), Kept(), statistics) for n, statistics in enumerate(still)])
-    cuts = calibrate(tmp_path, quantile=0.1).cuts
+    cuts = calibrate(tmp_path, quantile=0.1).cutoffs
     noise = STATISTICS["head_range_deg"].noise
     assert noise is not None
     assert cuts["motion.min_head_range_deg"] == pytest.approx(NOISE_MARGIN * noise, rel=0.01)
@@ -122,7 +122,7 @@ def test_the_printed_cuts_are_a_file_that_curate_takes(corpus: Path, tmp_path: P
     file.write_text("\n".join(lines[lines.index("curate:") :]), "utf-8")
     settings = config.load(CurationConfig, str(file))
     assert settings != lean()
-    for path, value in found.cuts.items():
+    for path, value in found.cutoffs.items():
         section, _, name = path.partition(".")
         assert getattr(getattr(settings, section), name) == value
 
@@ -155,7 +155,7 @@ def test_few_clips_are_warned_of(tmp_path: Path) -> None:
 def test_where_all_clips_are_alike_nothing_is_proposed(tmp_path: Path) -> None:
     write(tmp_path, [Decision(clip(n), Kept(), GOOD) for n in range(3)])
     found = calibrate(tmp_path)
-    assert found.cuts == {}
+    assert found.cutoffs == {}
     assert "nothing to propose" in list(calibration_lines(found))[-1]
 
 

@@ -62,7 +62,7 @@ def test_a_table_teaches_the_same_when_it_is_taken_and_counts_once(tmp_path, wro
     assert [import_marks(root, [saved, saved]), import_marks(root, [saved])] == [10, 0]
     assert dropped(root) == {rows[n].clip.clip_id for n in wrong if n < 5}
     for found in (calibrate(root), calibrate(root, labels=saved)):
-        assert (found.cuts, found.scores, marks(found)) == ({YAW: limit}, before.scores, marks(before))
+        assert (found.cutoffs, found.scores, marks(found)) == ({YAW: limit}, before.scores, marks(before))
 
 
 def test_the_newest_decision_in_force_counts_and_none_about_a_shot_or_person(tmp_path):
@@ -90,8 +90,8 @@ def test_a_table_adds_to_the_decisions_but_may_not_contradict_them(tmp_path):
     root = tmp_path / "set"
     rows = with_yaws(root, [46, 47, 48])
     append_decisions(root, [on("keep", row, "stretch", rule="yaw") for row in rows[:2]])
-    assert not calibrate(root).cuts
-    assert calibrate(root, labels=reviewed(tmp_path / "a.csv", rows[2:], {0: ""})).cuts == {YAW: 48}
+    assert not calibrate(root).cutoffs
+    assert calibrate(root, labels=reviewed(tmp_path / "a.csv", rows[2:], {0: ""})).cutoffs == {YAW: 48}
     with pytest.raises(UserError, match=r"b.csv says that 0.mp4 .* should not be kept, .*decisions.jsonl; remove"):
         calibrate(root, labels=reviewed(tmp_path / "b.csv", rows, {}))
     with pytest.raises(UserError, match=r"b.csv says that 2.mp4 .* contradicts .*a.csv"):
@@ -106,7 +106,7 @@ def test_a_stretch_is_judged_by_its_own_value_and_not_by_the_row_that_holds_it(t
         tmp_path, [*made, at("drop", "stretch", 30, 31, rule="yaw"), at("drop", "stretch", 0, 1, 1, rule="speed")]
     )
     found = calibrate(tmp_path)
-    assert found.cuts == {YAW: 50}
+    assert found.cutoffs == {YAW: 50}
     assert {each.rule: (each.rejected, each.rightly) for each in found.scores} == {"yaw": (4, 1), "speed": (1, 1)}
     code, told, _ = run("calibrate", tmp_path)
     assert (code, "max_yaw_deg: 50" in told, "another filter may still reject" in told) == (0, True, True)
@@ -125,12 +125,12 @@ def test_drops_without_a_rule_move_the_limit_that_explains_them(tmp_path):
     rows = with_yaws(tmp_path, [*range(10, 30), *range(36, 45), 5, 6])
     append_decisions(tmp_path, [on("drop", row) for row in [*rows[20:26], rows[-1]]])
     alone = calibrate(tmp_path)
-    assert not alone.cuts
+    assert not alone.cutoffs
     assert any("no sample is marked as good" in note for note in alone.notes)
 
     append_decisions(tmp_path, [on("keep", row) for row in rows[:20]])
     found = calibrate(tmp_path)
-    assert found.cuts == {YAW: 35.9}
+    assert found.cutoffs == {YAW: 35.9}
     for told in (
         "6 dropped samples are attributed to the filter yaw",
         "explains 1 dropped sample",
@@ -146,7 +146,7 @@ def test_drops_for_other_reasons_seldom_move_a_limit(tmp_path):
     moved = 0
     for _ in range(20):
         append_decisions(tmp_path, [on(str(rng.choice(["keep", "drop"])), row) for row in rows])
-        moved += bool(calibrate(tmp_path).cuts)
+        moved += bool(calibrate(tmp_path).cutoffs)
     assert moved <= 3
 
 
@@ -156,7 +156,7 @@ def test_the_clips_of_one_shot_are_one_piece_of_evidence(tmp_path):
     write(tmp_path, [*good, *(replace(row, statistics=GOOD | {"yaw_p95_deg": 40.0}) for row in shot)])
     append_decisions(tmp_path, [on("keep", row) for row in good] + [on("drop", row) for row in shot])
     found = calibrate(tmp_path)
-    assert (len(found.reviewed), found.cuts, found.num_without_rule) == (28, {}, 0)
+    assert (len(found.reviewed), found.cutoffs, found.num_without_rule) == (28, {}, 0)
 
 
 def test_a_taken_mark_names_the_place_that_the_page_showed(tmp_path):
@@ -213,7 +213,7 @@ def test_a_mark_on_a_stretch_reaches_that_stretch_or_nothing(tmp_path):
 def test_a_mark_on_a_sample_stores_where_the_sample_was_before_any_cut(tmp_path, monkeypatch):
     rows = talk(tmp_path / "set", (0, 0, 4, "kept"), (0, 12, 16, "kept"))
     cut = at("cut", "clip", 12, 16, others=at("keep", "clip", 5, 9).places)
-    monkeypatch.setattr("faceloom.audit.marks.marks.read_made_cuts", lambda *_: {rows[1].clip.clip_id: cut})
+    monkeypatch.setattr("faceloom.audit.marks.marks.read_made_trims", lambda *_: {rows[1].clip.clip_id: cut})
     import_marks(tmp_path / "set", [reviewed(tmp_path / "a.csv", rows, {0: "", 1: ""})])
     places = [decision.places[0] for decision in read_decisions(tmp_path / "set")]
     assert [(place.span_s, place.origin_s) for place in places] == [((0, 4), (0, 4)), ((12, 16), (5, 9))]

@@ -75,7 +75,7 @@ def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_p
     (score,) = found.scores
     assert (score.rule, score.rejected, score.rightly, score.meant, score.caught) == ("yaw", 5, 2, 2, 2)
     assert (score.precision, score.recall) == (0.4, 1.0)
-    assert found.cuts == {"motion.max_yaw_deg": 47.3}
+    assert found.cutoffs == {"motion.max_yaw_deg": 47.3}
     assert "would reject 0 of 8 good examples (now 3)" in found.reasons["motion.max_yaw_deg"]
 
     stricter = calibrate(
@@ -83,14 +83,14 @@ def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_p
     )
     (score,) = stricter.scores
     assert (score.precision, score.meant, score.caught) == (1.0, 8, 5)
-    assert 41.8 < stricter.cuts["motion.max_yaw_deg"] < 42
+    assert 41.8 < stricter.cutoffs["motion.max_yaw_deg"] < 42
 
     few = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "few.csv", decisions, {5: "", 6: ""}))
-    assert not few.cuts
+    assert not few.cutoffs
     assert "motion.max_yaw_deg=46.5 is not proposed, because only 2 marks support it; 3 are needed" in few.notes
 
     content = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "c.csv", decisions, {}))
-    assert not content.cuts
+    assert not content.cutoffs
     assert "nothing to propose: no other threshold agrees better" in "\n".join(calibration_lines(content))
 
 
@@ -125,7 +125,7 @@ def test_head_angles_of_an_older_version_are_not_pooled_with_newer_ones(tmp_path
     assert rows["yaw_p95_deg"].percentiles[50] == (15 if is_mixed else 46.1)
     assert {rows[name].clips for name in ("head_range_deg", "pose_p95", "speed_p95_deg_s")} == {2 if is_mixed else 5}
     assert rows["face_height_px"].clips == 5
-    assert found.cuts == ({} if is_mixed else {"motion.max_yaw_deg": 47.3})
+    assert found.cutoffs == ({} if is_mixed else {"motion.max_yaw_deg": 47.3})
     assert any("head angles leave out 3 videos of 5" in note for note in found.notes) == is_mixed
     assert not any("are missing" in note for note in found.notes)
 
@@ -135,7 +135,7 @@ def test_a_lower_limit_moves_down_but_not_into_the_noise(tmp_path: Path) -> None
     decisions = [decided(n, until="window", face_height_px=float(height)) for n, height in enumerate(heights)]
     write(tmp_path / "set", decisions)
     found = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "a.csv", decisions, {1: "", 2: "", 3: ""}))
-    assert found.cuts["character.min_face_px"] == 50.4
+    assert found.cutoffs["character.min_face_px"] == 50.4
 
 
 def test_a_spreadsheet_that_spoilt_an_id_spoils_no_review(tmp_path: Path) -> None:
@@ -154,11 +154,11 @@ def test_without_reviews_only_noise_is_a_reason(tmp_path: Path, monkeypatch: pyt
     ]
     write(tmp_path, spread)
     found = calibrate(tmp_path)
-    assert not found.cuts
+    assert not found.cutoffs
     assert "nothing to propose: no minimum is within the noise" in "\n".join(calibration_lines(found))
     default = lean()
     low = default.model_copy(update={"motion": default.motion.model_copy(update={"min_head_range_deg": 2.0})})
     monkeypatch.setattr("faceloom.audit.calibrate.recorded_config", lambda _: low)
     noise = STATISTICS["head_range_deg"].noise
     assert noise is not None
-    assert calibrate(tmp_path).cuts == {"motion.min_head_range_deg": pytest.approx(3 * noise, rel=0.01)}
+    assert calibrate(tmp_path).cutoffs == {"motion.min_head_range_deg": pytest.approx(3 * noise, rel=0.01)}

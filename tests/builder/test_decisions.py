@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.builder.steps.decisions.cuts import make_cuts
 from faceloom.builder.steps.decisions.steps import describe_drops, mark_dataset_growing, sync_decisions
+from faceloom.builder.steps.decisions.trims import make_trims
 from faceloom.builder.steps.inventory import record_contents
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
@@ -151,7 +151,7 @@ def test_a_cut_of_a_misspelled_source_is_named_until_it_is_undone(old, dataset, 
         old,
         ReviewDecision(action="cut", of="stretch", places=(FaceSpan(dataset=dataset, source=source, t0_s=0, t1_s=4),)),
     )
-    (note,) = make_cuts(old, None)
+    (note,) = make_trims(old, None)
     assert f'source "{source}" of dataset "{dataset}"' in note
     undo(old, cut)
-    assert make_cuts(old, None) == []
+    assert make_trims(old, None) == []

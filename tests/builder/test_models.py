@@ -6,7 +6,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutter import list_cutter_models
+from faceloom.exports.clips.extractor import list_extractor_models
 from faceloom.exports.registry import TARGETS
 from faceloom.weights import hub, models
 
@@ -64,7 +64,7 @@ def test_a_build_that_cannot_keep_embeddings_looks_for_no_people_and_needs_no_ne
 
 
 def test_a_trainer_with_skeletons_gets_their_networks(fetch):
-    name = next(name for name, target in TARGETS.items() if list_cutter_models(target, None))
+    name = next(name for name, target in TARGETS.items() if list_extractor_models(target, None))
     assert "pose_landmark" in fetch("--for", name)
 
 

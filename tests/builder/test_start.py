@@ -23,7 +23,7 @@ SLOW = {
 WORKERS = """
 import gc, sys
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 
 config = BuildRecipe("musubi").make_config()

@@ -26,7 +26,14 @@ def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
         step.label
         for step in BuildStep
         if step
-        not in {BuildStep.TRANSCRIPTS, BuildStep.SEARCH, BuildStep.CATALOGUE, BuildStep.STILLS, BuildStep.CUTS, *hidden}
+        not in {
+            BuildStep.TRANSCRIPTS,
+            BuildStep.SEARCH,
+            BuildStep.CATALOGUE,
+            BuildStep.STILLS,
+            BuildStep.TRIMS,
+            *hidden,
+        }
     ]
     expected = [f"step {place} of {len(names)}: {name}" for place, name in enumerate(names, 1)]
     assert (code, re.findall(r"^step .*", told, re.MULTILINE)) == (0, expected)

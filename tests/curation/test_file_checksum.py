@@ -8,8 +8,8 @@ import fsspec
 import pytest
 
 from faceloom.curation import ledger
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import curated_source
 from faceloom.curation.pipeline.fetch import read_checksum
@@ -101,7 +101,7 @@ def test_a_file_that_changes_meanwhile_gets_no_verdict(tmp_path, monkeypatch, de
                 change(file)
             return passed(candidate(0), candidate(120))
 
-        def cut(self, chosen, _):
+        def extract(self, chosen, _):
             if when == "cut" and chosen.window.start:
                 change(file)
             return Draft({}, {})

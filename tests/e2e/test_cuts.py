@@ -11,10 +11,10 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.curation.run import Runner
 from faceloom.review.export_update import update_export
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span, read_sample_spans
 from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.decisions.trims import read_trims
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.side_tables.people import read_people
 from faceloom.video.config import SampleVideoConfig
@@ -103,7 +103,7 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     *staying, own, small = list_exported(out)
     assert [(row["t0_s"], row["text"], row["video"].read_bytes()) for row in staying] == before[:-1]
     assert (*read_start(own), own["text"]) == (pytest.approx(4.0, abs=0.15), 41, "from a table")
-    cuts = read_cuts(dataset, read_decisions(dataset))
+    cuts = read_trims(dataset, read_decisions(dataset))
     assert (cuts.samples, [*cuts.refused]) == ({own["clip_id"]: moved.id, small["clip_id"]: rescued.id}, [nobody.id])
     assert set(read_people(dataset)["person"].to_pylist()) == people
     assert "a reviewer" in done(run("explain", dataset, small["clip_id"]))

@@ -12,7 +12,7 @@ from huggingface_hub import constants
 from transformers import AutoImageProcessor, SiglipVisionModel
 
 from faceloom.cli.demo import can_resume_demo
-from faceloom.curation.cutting.finish import sample_face
+from faceloom.curation.extraction.finish import sample_face
 from faceloom.curation.face_tokens.config import FaceConfig
 from faceloom.curation.face_tokens.encoder import describe_encoder
 from faceloom.curation.manifest.clips import write_manifest

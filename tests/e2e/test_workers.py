@@ -13,8 +13,8 @@ import pytest
 import ray
 from prometheus_client.parser import text_string_to_metric_families
 
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare

@@ -15,7 +15,7 @@ import pytest
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
@@ -149,14 +149,14 @@ class InProcess(ExportRunner):
             plan.shapes,
             self.checksums and self.checksums.earlier,
         )
-        cutter = ClipCutter(str(plan.dataset), str(plan.out), *how)
+        extractor = ClipExtractor(str(plan.dataset), str(plan.out), *how)
         for block, clips in plan.blocks_left():
-            self.commit(block, [cutter.cut(clip)[0] for clip in clips], [])
+            self.commit(block, [extractor.extract(clip)[0] for clip in clips], [])
 
 
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
-    for module in ("cutter", "videos"):
+    for module in ("extractor", "videos"):
         monkeypatch.setattr(f"faceloom.exports.clips.{module}.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.targets.target.has_skeleton", lambda _: False)
 

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
@@ -24,11 +24,11 @@ class Pretending(ExportRunner):
 
     def _cut(self, clip):
         if clip.exclusion_reason:
-            return Cut(clip, exclusion_reason=clip.exclusion_reason)
+            return Extraction(clip, exclusion_reason=clip.exclusion_reason)
         if clip.clip.source_key in self.failing:
-            return Cut(clip, Failure("cut", "VideoError", "it broke"))
+            return Extraction(clip, Failure("cut", "VideoError", "it broke"))
         (self.plan.out / self.plan.target.file("video", clip.clip_id)).write_bytes(b"")
-        return Cut(clip)
+        return Extraction(clip)
 
 
 def export(dataset, failing=(), **options):

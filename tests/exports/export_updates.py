@@ -11,7 +11,7 @@ import pytest
 
 from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.exports.building import step as _exporting
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
@@ -27,12 +27,14 @@ ANNA, BOB = video("anna.mp4", (0, 12), (0.5, 6)), video("bob.mp4", (20, 32), (21
 @pytest.fixture(autouse=True)
 def cut(monkeypatch):
     """The ids of the clips that updates cut. They do it in this process."""
-    done, original = [], ClipCutter.cut
+    done, original = [], ClipExtractor.extract
 
     class Counting(InProcess):
         def _cut_all(self):
             with monkeypatch.context() as patched:
-                patched.setattr(ClipCutter, "cut", lambda own, clip: done.append(clip.clip_id) or original(own, clip))
+                patched.setattr(
+                    ClipExtractor, "extract", lambda own, clip: done.append(clip.clip_id) or original(own, clip)
+                )
                 super()._cut_all()
 
     monkeypatch.setattr(os, "fsync", lambda _: None)

@@ -10,7 +10,7 @@ from faceloom.builder.request import BuildRequest
 from faceloom.config import values
 from faceloom.curation.measure.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
 from faceloom.curation.measure.transcript import Transcription
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.display import _format_reason_lines, outcome_lines
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes, write_fragment
@@ -40,7 +40,7 @@ def exported(dataset, target, prompts=()):
     write_fragment(
         plan.out,
         0,
-        [Cut(clip, exclusion_reason=clip.exclusion_reason, size=(640, 640)) for clip in clips],
+        [Extraction(clip, exclusion_reason=clip.exclusion_reason, size=(640, 640)) for clip in clips],
         with_sizes=True,
     )
     return [clip.exclusion_reason for clip in clips], "\n".join(outcome_lines(plan, read_outcomes(plan.out, 1)))

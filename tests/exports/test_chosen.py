@@ -6,7 +6,7 @@ import pytest
 
 from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
@@ -42,7 +42,7 @@ def planned(dataset, where=None, **options):
 def finish(plan, blocks=None):
     for block, clips in plan.blocks_left():
         if blocks is None or block in blocks:
-            write_fragment(plan.out, block, [Cut(clip) for clip in clips])
+            write_fragment(plan.out, block, [Extraction(clip) for clip in clips])
     return plan
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.exports import outcomes
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import plan_resumed_export, prepare
 from faceloom.runtime.failures import Failure
@@ -49,7 +49,7 @@ def test_a_defect_is_no_verdict_while_nothing_is_exported(tmp_path, failing, tri
     options = ExportOptions(17, caption="a person")
     arguments = built(tmp_path / "set", CAMERA, OTHER), tmp_path / "export", "diffsynth", options
     runner, failure = Pretending(prepare(*arguments), lambda _: None), Failure("cut", "TypeError", "it broke")
-    runner._cut = lambda clip: Cut(clip, failure if clip.clip_id in ids(*failing) else None)
+    runner._cut = lambda clip: Extraction(clip, failure if clip.clip_id in ids(*failing) else None)
     runner.run({})
     assert prepare(*arguments).finished != tries_again
 

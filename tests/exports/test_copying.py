@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from faceloom.exports import runner as runner_module
-from faceloom.exports.clips import cutter as cutter_module
+from faceloom.exports.clips import extractor as extractor_module
 from faceloom.exports.clips import takes
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.options import ExportOptions
@@ -31,11 +31,11 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1), **options):
         ExportChecksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
-    cutter = cutter_module.ClipCutter(
+    extractor = extractor_module.ClipExtractor(
         str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier, **options
     )
     ((block, (clip,)),) = plan.blocks_left()
-    cut, _ = cutter.cut(clip)
+    cut, _ = extractor.extract(clip)
     assert cut.checksums is not None, cut
     checksums.write(block, [cut])
     write_fragment(out, block, [cut])
@@ -120,7 +120,7 @@ def test_export_workers_get_the_storage_settings_of_their_build(tmp_path, monkey
     runner = runner_module.ExportRunner(
         prepare(build(tmp_path), tmp_path / "export", "musubi", ExportOptions(5)), print
     )
-    monkeypatch.setattr(runner_module, "CutWorker", worker := Mock())
+    monkeypatch.setattr(runner_module, "ExtractionWorker", worker := Mock())
     with attempts(settings := StorageConfig(source_mib=9000)):
         runner._engine({"CPU": 2}).specs[0].create()
     assert settings in worker.options().remote.call_args.args

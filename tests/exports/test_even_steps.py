@@ -11,7 +11,7 @@ from faceloom.curation.crop.config import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
@@ -30,7 +30,7 @@ def test_the_pan_keeps_its_speed_from_frame_to_frame(tmp_path, even, steps_px):
     plan, export = prepare(dataset, tmp_path / "out", "diffsynth", ExportOptions(9)), ExportConfig(even_steps=even)
     shapes = ExportCrops(export, lean(export=export))
     ((_, (clip,)),) = plan.blocks_left()
-    ClipCutter(str(dataset), str(plan.out), plan.target, 9, StorageConfig(), shapes).cut(clip)
+    ClipExtractor(str(dataset), str(plan.out), plan.target, 9, StorageConfig(), shapes).extract(clip)
     _, frames = decoded(plan.out / f"video/{clip.clip_id}.mp4")
     assert len(frames) == 9
     assert {cv2.matchTemplate(b, a[:, :-12], cv2.TM_SQDIFF).argmin() for a, b in pairwise(frames)} == steps_px

@@ -13,11 +13,11 @@ from bench.costs.control_points import compare
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.early_clip_placer import EarlyClipPlacer
+from faceloom.exports.clips.early_extractor import EarlyExtractor
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
-from faceloom.exports.clips.precut_placer import PrecutPlacer
-from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
@@ -57,9 +57,9 @@ def built(man, tmp_path_factory):
         BuildRecipe("musubi", {"frames": FRAMES, "size": "176x128"}, config="demo", overrides=CHEAP).make_config(),
         folder / "dataset",
     )
-    precutter = Precutter(str(folder), TARGET, (FRAMES,), ExportCrops(config.export, config))
-    with patch.object(precutter, "store", wraps=precutter.store) as storing:
-        ((decision, draft),) = FaceWork(config, precutter=precutter).decide(Clip("set", "man", str(source)))
+    early_extractor = EarlyExtractor(str(folder), TARGET, (FRAMES,), ExportCrops(config.export, config))
+    with patch.object(early_extractor, "store", wraps=early_extractor.store) as storing:
+        ((decision, draft),) = FaceWork(config, early_extractor=early_extractor).decide(Clip("set", "man", str(source)))
     decision, fields = FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
     record = write_dataset(root, [[decision]], {decision.clip: sample})
@@ -70,7 +70,7 @@ def built(man, tmp_path_factory):
 
     def cut(out, target=TARGET, earlier=NONE):
         how = target, FRAMES, StorageConfig(), plan.shapes, earlier, plan.max_repeated_share
-        return ClipCutter(str(root), str(out), *how).cut(kept)[0]
+        return ClipExtractor(str(root), str(out), *how).extract(kept)[0]
 
     def locate(out=plan.out):
         return {part: out / TARGET.file(part, kept.clip_id) for part in ("video", *MEASURED)}
@@ -82,7 +82,7 @@ def built(man, tmp_path_factory):
         locate=locate,
         written=cut(plan.out).checksums,
         read=lambda out=plan.out: {part: read_bytes(path) for part, path in locate(out).items()},
-        precut=lambda root: replace(precutter, root=str(root)).store(*storing.call_args.args),
+        early_clip=lambda root: replace(early_extractor, root=str(root)).store(*storing.call_args.args),
     )
 
 
@@ -123,7 +123,7 @@ def place(built, root, out):
     record = SimpleNamespace(target=TARGET, lengths=(FRAMES,))
     planner = SimpleNamespace(plan=lambda _: [built.kept], reader=SimpleNamespace(dataset=root))
     committer = SimpleNamespace(record=record, storage=StorageConfig(), out=out, commit=lambda *_: None)
-    return PrecutPlacer(planner, committer, built.plan.shapes, built.plan.max_repeated_share).place(
+    return EarlyClipPlacer(planner, committer, built.plan.shapes, built.plan.max_repeated_share).place(
         SimpleNamespace(block=0)
     )
 
@@ -131,19 +131,19 @@ def place(built, root, out):
 @pytest.mark.parametrize("remote", [False, True])
 def test_a_precut_has_all_files(built, tmp_path, s3, remote):
     root = location(s3.put_folder(built.plan.dataset, "build/dataset")) if remote else built.plan.dataset
-    built.precut(root)
+    built.early_clip(root)
     assert place(built, root, out := root.with_name("export") if remote else tmp_path).outcomes == {"exported": 1}
     assert (built.read(out), files_below(root / "clips-in-progress")) == (built.read(), [])
 
 
 def test_of_a_damaged_precut_nothing_is_taken(built, tmp_path):
-    built.precut(root := built.plan.dataset)
+    built.early_clip(root := built.plan.dataset)
     next(root.rglob("*.lip_mask")).write_bytes(b"?")
     assert (place(built, root, tmp_path), files_below(tmp_path)) == (None, [])
 
 
 def test_a_worker_adds_only_the_reference_to_a_precut(built, tmp_path):
-    built.precut(built.plan.dataset)
+    built.early_clip(built.plan.dataset)
     with patch.object(ClipVideoWriter, "_write_videos", side_effect=AssertionError):
         assert built.cut(tmp_path, with_reference()).checksums == built.written
     assert (built.read(tmp_path), len(list(tmp_path.rglob("*.jpg")))) == (built.read(), 1)
@@ -168,7 +168,7 @@ def follow(reader, frames, sampled, alone, decision=None):
     """The record of ``frames`` at 16 fps. The sample has one of them, with the face that the picture ``alone`` shows."""
     size, shown = frames[0].shape[1::-1], np.arange(len(frames))
     take = SimpleNamespace(
-        kept=SimpleNamespace(cut_id=decision),
+        kept=SimpleNamespace(trim_id=decision),
         crop=SimpleNamespace(x=0, y=0, w=size[0], h=size[1], size=size),
         probed=SimpleNamespace(pts_s=shown / 16),
         frame_indices=shown,

@@ -13,10 +13,10 @@ from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.exports import runner as runner_module
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.early_clips import remove_leftover_early_clips
+from faceloom.exports.clips.early_extractor import EarlyExtractor
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.precuts import remove_leftover_precuts
-from faceloom.exports.clips.precutter import Precutter
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
@@ -60,10 +60,10 @@ def make(man, tmp_path_factory):
     source = videos.write(tmp_path_factory.mktemp("precut") / "man.mp4", man[:75], sound=tone)
     with patch.dict(TARGETS, musubi=SILENT):  # the tone would break the rules for speech
         config = BuildRecipe("musubi", {"frames": 45, "size": "176x144"}, config="demo", overrides=CHEAP).make_config()
-    precutter = Precutter(str(source.parent), TARGET, (45,), ExportCrops(config.export, config))
-    with patch.object(precutter, "store", wraps=precutter.store) as storing:
-        ((decision, draft),) = FaceWork(config, precutter=precutter).decide(Clip("set", "man", str(source)))
-    assert draft.precut is None, "it would fill the object store"
+    early_extractor = EarlyExtractor(str(source.parent), TARGET, (45,), ExportCrops(config.export, config))
+    with patch.object(early_extractor, "store", wraps=early_extractor.store) as storing:
+        ((decision, draft),) = FaceWork(config, early_extractor=early_extractor).decide(Clip("set", "man", str(source)))
+    assert draft.early_clip is None, "it would fill the object store"
     (whole, checksum), (decision, fields) = storing.call_args.args, FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
 
@@ -77,7 +77,7 @@ def make(man, tmp_path_factory):
         root = location(s3.put_folder(root, "build/dataset")) if s3 else root
         for clip in clips:
             own = replace(whole, meta=whole.meta | {"clip_id": clip.clip_id})
-            replace(precutter, root=str(root), **options).store(own, checksum)
+            replace(early_extractor, root=str(root), **options).store(own, checksum)
         return root
 
     return make
@@ -100,7 +100,7 @@ def export(root):
     def cut_the_rest():
         for block, clips in runner.plan.blocks_left():
             cut.extend(clips)
-            runner.write(block, [ClipCutter(str(root), str(out), *how).cut(clip)[0] for clip in clips], [])
+            runner.write(block, [ClipExtractor(str(root), str(out), *how).extract(clip)[0] for clip in clips], [])
 
     runner._engine = lambda _: SimpleNamespace(run=cut_the_rest)
     runner.run({})
@@ -123,7 +123,7 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
 def test_other_options_need_the_source(make, from_source, tmp_path, options):
     root = make(tmp_path, **options)
     assert export(root) == (2, from_source)
-    remove_leftover_precuts(root)
+    remove_leftover_early_clips(root)
     assert not (root / WAITING).exists()
 
 
@@ -137,7 +137,7 @@ def test_only_the_clip_of_a_damaged_file_is_cut_again(make, from_source, tmp_pat
 @pytest.mark.parametrize("remote", [False, True])
 def test_an_outage_before_the_commit_loses_no_clip(make, from_source, tmp_path, s3, remote):
     root = make(tmp_path, s3=remote and s3)
-    for place in ("clips.precuts.read_bytes", "clips.commit.write_fragment"):
+    for place in ("clips.early_clips.read_bytes", "clips.commit.write_fragment"):
         with patch(f"faceloom.exports.{place}", side_effect=OutageError), pytest.raises(OutageError):
             export(root)
     assert export(root) == (0, from_source)
@@ -168,7 +168,7 @@ def test_leftovers_go_in_bulk(make, tmp_path, s3):
     root = make(tmp_path, s3=s3)
     assert files_below(root / WAITING)
     s3.lines.clear()
-    remove_leftover_precuts(root)
+    remove_leftover_early_clips(root)
     assert (files_below(root / WAITING), s3.count("DELETE")) == ([], 0)
 
 

@@ -11,7 +11,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.stored_settings import store_config
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.shards.dataset import DatasetRecord
@@ -72,8 +72,10 @@ def test_a_delay_that_the_plan_has_found_moves_the_audio(tmp_path):
     dataset, flash_s = built_for_takes(tmp_path, FLASHHEAD, 3)
     plan = prepare(dataset, tmp_path / "out", FLASHHEAD, ExportOptions())
     ((_, (clip,)),) = plan.blocks_left()
-    cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes)
-    cutter.cut(replace(clip, audio_delay_ms=-70))
-    with wave.open(str(cutter.output_path("sound", clip))) as sound:
+    extractor = ClipExtractor(
+        str(dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes
+    )
+    extractor.extract(replace(clip, audio_delay_ms=-70))
+    with wave.open(str(extractor.output_path("sound", clip))) as sound:
         samples = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(float)
     assert videos.first_click_s(samples[None], RATE) == pytest.approx(flash_s - 0.07, abs=0.002)

@@ -136,13 +136,13 @@ def test_the_memory_for_cutting_a_take_is_not_that_of_its_frames(tmp_path):
 
 
 def test_a_take_is_not_held_in_memory_during_curation(tmp_path):
-    def precutter(frames):
+    def early_extractor(frames):
         request = BuildRequest(tmp_path, tmp_path / "out", "videox-fun", {"frames": frames})
         config = request.recipe.make_config()
-        return BuildExport(request, config).make_precutter(config)
+        return BuildExport(request, config).make_early_extractor(config)
 
-    assert precutter(None) is not None
-    assert precutter("take") is None
+    assert early_extractor(None) is not None
+    assert early_extractor("take") is None
 
 
 def test_a_dataset_of_takes_gives_other_trainers_their_usual_length_and_generic_targets_takes(tmp_path):

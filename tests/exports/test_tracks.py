@@ -71,7 +71,7 @@ def flashes_and_beeps(out, target, clip_id):
 @pytest.mark.usefixtures("_imagined_face")
 @pytest.mark.parametrize("rate", RATES)
 def test_flashes_and_beeps_agree_within_a_frame_in_every_target_with_audio(tmp_path, monkeypatch, rate):
-    for module in ("cutter", "videos"):
+    for module in ("extractor", "videos"):
         monkeypatch.setattr(f"faceloom.exports.clips.{module}.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.targets.target.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.clips.reference_images.ReferenceImageWriter.write", lambda *_: None)

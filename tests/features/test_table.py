@@ -16,7 +16,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
@@ -238,7 +238,7 @@ def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same_conditi
     plan = planned("sharp")
     blocks = dict(plan.blocks_left())
     assert {block: [clip.clip_id for clip in clips] for block, clips in blocks.items()} == {0: [IDS[0]], 1: [IDS[4]]}
-    write_fragment(plan.out, 0, [Cut(clip) for clip in blocks[0]])
+    write_fragment(plan.out, 0, [Extraction(clip) for clip in blocks[0]])
     assert (planned("sharp").samples, planned("sharp").samples_done) == (2, 1)
     with pytest.raises(UserError, match=r"contains a different export: .* with --where sharp"):
         planned(None)

@@ -29,7 +29,7 @@ from faceloom.builder.steps import audit_page
 from faceloom.curation import run as curating
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.planning.lengths import LengthReader
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.runner import ExportRunner
 from faceloom.features.columns.runner import MeasureRunner
@@ -61,7 +61,7 @@ SETTINGS = {
     "motion.max_roll_deg": 40,
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
-_CONNECTING = "builder.setup exports.building.step builder.steps.decisions.cuts curation.repair.rebuild"
+_CONNECTING = "builder.setup exports.building.step builder.steps.decisions.trims curation.repair.rebuild"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
@@ -235,7 +235,7 @@ def _recall(runner, clip):
     """The result for the same bytes and cuts, with the names and ids of ``clip``."""
     if not Path(clip.path).exists() or clip.duplicate_of or (video := Path(clip.path).read_bytes()) not in _takes:
         return _decide(runner, clip)
-    cuts = runner.earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if runner.earlier else ()
+    cuts = runner.earlier.trims.get(replace(clip, revision=None).clip_id, ()) if runner.earlier else ()
     moves = ((cut.places[0].span_s, cut.places[0].origin_s) for cut in cuts)
     key = video, clip.t0_s, clip.t1_s, runner.plan.record.config_fingerprint, *moves
     if key not in _decided:
@@ -279,7 +279,7 @@ def _decide(runner, clip):
 
 def _export(runner):
     plan = runner.plan
-    cutter = ClipCutter(
+    extractor = ClipExtractor(
         str(plan.dataset),
         str(plan.out),
         plan.target,
@@ -289,36 +289,38 @@ def _export(runner):
         runner.checksums and runner.checksums.earlier,
     )
     if plan.target.one_folder:
-        cutter.videos._write_videos = partial(_write_videos, cutter)
+        extractor.videos._write_videos = partial(_write_videos, extractor)
     for block, clips in plan.blocks_left():
-        runner.write(block, [_cut(cutter, plan, clip) for clip in clips], [])
+        runner.write(block, [_cut(extractor, plan, clip) for clip in clips], [])
 
 
-def _write_videos(cutter, take, *more):
+def _write_videos(extractor, take, *more):
     paths = [
-        cutter.output_path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter.target.parts
+        extractor.output_path(part, take.kept)
+        for part in ("video", "landmarks", "points")
+        if part in extractor.target.parts
     ]
     if (
         key := (Path(take.probed.path).read_bytes(), take.frame_indices[0], take.frames, paths[-1].suffix)
     ) not in _exported:
-        ClipVideoWriter._write_videos(cutter.videos, take, *more)
+        ClipVideoWriter._write_videos(extractor.videos, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
     for path, data in zip(paths, _exported[key], strict=True):
         write_atomic(path, data)
 
 
-def _cut(cutter, plan, kept):
+def _cut(extractor, plan, kept):
     if kept.exclusion_reason or kept.set_aside_row or plan.target.one_folder or not Path(kept.clip.path).exists():
-        return cutter.cut(kept)[0]
+        return extractor.extract(kept)[0]
     key = (
         Path(kept.clip.path).read_bytes(),
-        kept.load_field(cutter.root, "meta.json")["pts_s"][0],
+        kept.load_field(extractor.root, "meta.json")["pts_s"][0],
         kept.curated_source.checksum,
     )
-    key += (cutter._earlier is None,)
+    key += (extractor._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:
-        if not (cut := cutter.cut(kept)[0]).failure:
+        if not (cut := extractor.extract(kept)[0]).failure:
             _exported[key] = cut, video.read_bytes()
         return cut
     cut, data = _exported[key]

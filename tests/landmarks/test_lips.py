@@ -17,7 +17,7 @@ from faceloom.landmarks.lips import (
     INPUT_ROWS,
     ROWS_PER_UNIT,
     LipCorrector,
-    cut_mouth,
+    crop_mouth,
     locate_mouth,
 )
 from tests import fetched
@@ -181,7 +181,7 @@ def test_the_input_is_upright_and_centred_on_a_seam_of_any_thinness(pupils_px, r
     y, x = np.mgrid[:600, :600] + 0.5 - 300
     brightness = 255 * np.clip(1 - np.abs(x * roll[0, 1] + y * roll[1, 1]), 0, 1)
     to_frame, gap = locate_mouth(points_px)
-    mouth = cut_mouth(np.repeat(brightness.astype(np.uint8)[..., None], 3, axis=2), to_frame)[..., 0].astype(float)
+    mouth = crop_mouth(np.repeat(brightness.astype(np.uint8)[..., None], 3, axis=2), to_frame)[..., 0].astype(float)
 
     assert gap == pytest.approx(0.1)
     middles = (np.arange(INPUT_ROWS) + 0.5) @ mouth / mouth.sum(axis=0)

@@ -13,7 +13,7 @@ from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk.backend import load_smirk, load_smirk_backend, smirk_fingerprint
-from faceloom.landmarks.smirk.crop import SIDE, cut, face_crop
+from faceloom.landmarks.smirk.crop import SIDE, apply_crop, face_crop
 from faceloom.landmarks.smirk.encoder import SmirkEncoder
 from faceloom.landmarks.smirk.motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE
 from tests.landmarks import flame_files
@@ -72,7 +72,7 @@ def test_parameters_equal_a_forward_pass_composed_by_hand(encoder: SmirkEncoder,
     motion = encoder.encode(frames, points, every(9))
     for frame in (0, 4, 8):
         crop = face_crop(points[frame, :, :2] * [WIDTH, HEIGHT])
-        expected = composed_by_hand(weights, cut(frames[frame], crop))
+        expected = composed_by_hand(weights, apply_crop(frames[frame], crop))
         row, face = motion.parameters[frame], expected["expression_encoder"]
         np.testing.assert_allclose(row[POSE], expected["pose_encoder"][:3], atol=1e-3)
         np.testing.assert_allclose(row[CAMERA], expected["pose_encoder"][3:], atol=1e-3)
@@ -107,7 +107,7 @@ def test_the_shape_is_the_median_of_the_frames_that_have_a_face(encoder: SmirkEn
     shapes = []
     for frame in np.flatnonzero(found):
         crop = face_crop(points[frame, :, :2] * [WIDTH, HEIGHT])
-        shapes.append(composed_by_hand(weights, cut(frames[frame], crop))["shape_encoder"])
+        shapes.append(composed_by_hand(weights, apply_crop(frames[frame], crop))["shape_encoder"])
     motion = encoder.encode(frames, points, found)
     np.testing.assert_allclose(motion.shape, np.median(shapes, axis=0), atol=1e-3)
 
@@ -198,7 +198,7 @@ def test_the_crop_is_sampled_as_scipy_samples_it_and_black_outside(size):
     expected = np.stack(
         [map_coordinates(frame[..., c].astype(float), [y, x], order=1, mode="grid-constant") for c in range(3)], axis=1
     ).reshape(SIDE, SIDE, 3)
-    sampled = cut(frame, crop)
+    sampled = apply_crop(frame, crop)
     assert sampled.dtype == np.uint8
     assert np.abs(sampled - np.floor(expected)).max() <= 4  # 1/64 px, at the edge of the frame
     assert np.mean(sampled != np.floor(expected)) < 0.1  # rounding would change half of them

@@ -23,16 +23,16 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.selection.cut_bounds import CutBounds
+from faceloom.curation.selection.trim_bounds import TrimBounds
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE
-from faceloom.review.cut_editor import CutTarget
 from faceloom.review.media import media as media_module
 from faceloom.review.media import renderer
 from faceloom.review.media import worker as media_worker
 from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.review.media.media import MediaService
+from faceloom.review.trim_editor import TrimTarget
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards.schema import FRAMES
@@ -337,9 +337,9 @@ def test_a_takedown_whose_receipt_names_no_file_also_withholds_the_other_pieces_
 def test_the_editor_shows_a_whole_take_and_a_rejected_span_only_its_middle(tmp_path, make):
     source = videos.write(tmp_path / "long.mp4", [numbered(number) for number in range(80)], rate=2)
     clip_id = write_rejected(tmp_path / "dataset", source)
-    bounds = CutBounds.from_span(0, 40, BuildRecipe("folder", {"frames": "take"}).make_config())
+    bounds = TrimBounds.from_span(0, 40, BuildRecipe("folder", {"frames": "take"}).make_config())
     row = {"part": 0, "clip_id": clip_id, "dataset": "set", "source_key": "talk", "t0_s": 5, "t1_s": 35, "face": FACE}
-    footage = CutTarget(False, row, bounds, 1 / 12, None, [], None, []).get_surrounding_footage(None)
+    footage = TrimTarget(False, row, bounds, 1 / 12, None, [], None, []).get_surrounding_footage(None)
     assert json.loads(make("scene", footage).read_text())["shown_s"] == pytest.approx([1, 39], abs=0.5)
     for kind, seconds in (("footage", 38), ("video", 20)):
         assert len(pictures(make(kind, footage))[0]) == pytest.approx(2 * seconds, abs=1)

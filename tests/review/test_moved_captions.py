@@ -21,8 +21,8 @@ studio, server = conftest.studio, slots.server
 
 def move(server, slot, to):
     """Cut the sample in ``slot`` again, and return the decision's id."""
-    server.decide("cut", "clip", list_cards(server)[slot]["id"], cut=span_of(to), id=(cut_id := secrets.token_hex(8)))
-    return cut_id
+    server.decide("cut", "clip", list_cards(server)[slot]["id"], cut=span_of(to), id=(trim_id := secrets.token_hex(8)))
+    return trim_id
 
 
 def store_caption(studio, server, slot, text, source="table"):

@@ -255,7 +255,7 @@ class Model:
     def list_steps(self, sample):
         return [step for step in self.steps if step.is_active and sample in step.samples]
 
-    def find_pending_cut(self, sample):
+    def find_pending_trim(self, sample):
         cuts = [step for step in self.list_steps(sample) if step.action == "cut" and step not in self.applied]
         return cuts[-1] if cuts else None
 
@@ -295,7 +295,7 @@ class Reviewer:
         fields = {"caption": {"text": value}, "cut": {"cut": action == "cut" and span_of(value)}}.get(action, {})
         exists = sample in self.model.slots
         self.server.decide(action, "clip", self.ids[sample], 200 if exists else 422, id=step.id, **fields)
-        if exists and action == "cut" and (pending := self.model.find_pending_cut(sample)):
+        if exists and action == "cut" and (pending := self.model.find_pending_trim(sample)):
             step.companions.append(pending.undo())
         return self.record(step) if exists else "replaced sample"
 
@@ -303,7 +303,7 @@ class Reviewer:
         """The same footage is cut again and again, but not while such a cut is pending, which it might replace."""
         samples = {sample for step in self.model.steps for sample in step.samples if sample < 0}
         step = Step("cut", [-1 - len(samples)], 2)
-        if any(map(self.model.find_pending_cut, samples)) or not cut_rejected(self.server, step.value, id=step.id):
+        if any(map(self.model.find_pending_trim, samples)) or not cut_rejected(self.server, step.value, id=step.id):
             return "nothing to cut"
         return f"{self.record(step)} rejected"
 
@@ -369,7 +369,7 @@ def test_the_page_training_and_the_export_follow_two_reviewers(studio, server, s
             for slot, card in list_cards(server).items()
         }
         assert shown == {
-            slot: (*model.describe(sample), bool(model.find_pending_cut(sample)))
+            slot: (*model.describe(sample), bool(model.find_pending_trim(sample)))
             for sample, slot in model.slots.items()
         }, (number, model.steps)
         assert studio.trained() == model.list_trained(), (number, model.steps)

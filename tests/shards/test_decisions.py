@@ -196,7 +196,7 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
     drop, cut = said("drop", at(0, 4)), said("cut", at(0, 4), others=(at(0, 4),), crop=(0, 0, 0.5, 1))
     assert judged([at(0, 4)], drop, cut).drops == {0: [drop]}
     # Another length may have moved its start.
-    made = DecisionResolver(table([at(1, 4)]), None, cuts={"0": cut})
+    made = DecisionResolver(table([at(1, 4)]), None, trims={"0": cut})
     assert (made.resolve([drop, cut]).drops, made.resolve([cut, drop]).drops) == ({}, {0: [drop]})
 
 
@@ -208,7 +208,7 @@ def test_decisions_without_an_origin_follow_only_a_cut_that_has_one():
     decisions = [said("caption", at(0, 4), text="moved"), said("drop", at(0, 4)), said("drop", at(4, 6.5), of="shot")]
     for place, captions, drops in ((at(6, 10), {}, 1), (from_origin(at(6, 10), 0, 4), {0: "moved"}, 2)):
         cut = said("cut", place, others=(at(0, 4),))
-        verdicts = DecisionResolver(table([at(6, 10)]), None, cuts={"0": cut}).resolve([cut, *decisions])
+        verdicts = DecisionResolver(table([at(6, 10)]), None, trims={"0": cut}).resolve([cut, *decisions])
         assert (verdicts.captions, len(verdicts.drops[0])) == (captions, drops)
 
 
@@ -220,14 +220,14 @@ def test_a_drop_holds_for_its_footage_while_its_cut_has_made_no_sample():
     assert set(refused.resolve([cut, drop]).drops) == {0, 1}
     assert not refused.resolve([cut, drop, said("keep", moved)]).drops
     assert set(refused.resolve([drop]).drops) == {0}  # once the cut is undone
-    redone = DecisionResolver(samples, None, cuts={"replaced": cut})
+    redone = DecisionResolver(samples, None, trims={"replaced": cut})
     assert set(redone.resolve([cut, drop]).drops) == {0}
 
 
 def test_a_sample_cut_from_rejected_footage_shares_no_decision_with_its_neighbours():
     rescued, displaced = from_origin(at(3, 7), 3, 3), from_origin(at(0, 4))
     cut = said("cut", rescued, of="stretch")
-    made = DecisionResolver(table([at(3, 7), at(3, 7, RIGHT)]), None, cuts={"0": cut, "1": cut})
+    made = DecisionResolver(table([at(3, 7), at(3, 7, RIGHT)]), None, trims={"0": cut, "1": cut})
     assert not made.resolve([cut, said("drop", displaced)]).drops
     assert set(made.resolve([cut, said("drop", rescued)]).drops) == {0}
     assert not judged([at(0, 4)], said("drop", rescued)).drops  # once the cut is undone

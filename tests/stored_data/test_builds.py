@@ -14,7 +14,7 @@ from faceloom.audit.calibrate import calibrate
 from faceloom.audit.prediction.query import can_reselect
 from faceloom.audit.what_if import what_if_of
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.cutting import drafts
+from faceloom.curation.extraction import drafts
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis

@@ -9,7 +9,7 @@ import pytest
 import faceloom
 from faceloom.audit.prediction.query import can_reselect
 from faceloom.errors import UserError
-from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.exports.updates.retrimmed import find_exported_twins
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord

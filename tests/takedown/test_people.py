@@ -17,8 +17,8 @@ from faceloom.errors import UserError
 from faceloom.people.step import find_people
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.trims import read_trims
 from faceloom.shards.side_tables.analysis import BlockAnalysis, table_path, write_analysis
 from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people, write_people
 from faceloom.shards.side_tables.receipts import read_takedown_keys
@@ -237,7 +237,7 @@ def test_no_cut_is_made_where_she_is_or_may_be(tmp_path):
         )
         for name in ("crowd.mp4", "beside.mp4", "carl.mp4")
     ]
-    assert not read_cuts(root, cuts).refused
+    assert not read_trims(root, cuts).refused
     take([root], Request(persons=("anna",)))
-    found = read_cuts(root, cuts)
+    found = read_trims(root, cuts)
     assert (found.waiting, set(found.refused)) == ({"carl.mp4"}, {"crowd.mp4", "beside.mp4"})

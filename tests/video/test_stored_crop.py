@@ -165,5 +165,5 @@ def test_what_was_curated_without_the_crop_is_neither_reused_nor_read_again(tmp_
     block = SimpleNamespace(read_clip_tables=lambda _: {SEGMENTS.name: parts})
     monkeypatch.setattr(reuse, "_open_block_analysis", lambda *_: block)
     monkeypatch.setattr(reuse.ReusableAnalysis, "block_of", lambda *_: 0)
-    tables, report = reuse.ReusableAnalysis.from_cuts({}).find(clip, "1:00", probe(stored))
+    tables, report = reuse.ReusableAnalysis.from_trims({}).find(clip, "1:00", probe(stored))
     assert (bool(tables), report.changed) == (is_usable, not is_usable)

@@ -34,7 +34,7 @@ def numbers(probed: Probe, indices: list[int]) -> list[int]:
     return [number_of(frame) for frame in FrameReader(probed).frames(indices)]
 
 
-def cut_at(path: Path, share: float) -> Path:
+def truncated_at(path: Path, share: float) -> Path:
     path.write_bytes(path.read_bytes()[: int(path.stat().st_size * share)])
     return path
 
@@ -89,13 +89,13 @@ def test_zero_bytes(tmp_path: Path) -> None:
 @pytest.mark.parametrize("share", [0.02, 0.3, 0.6, 0.9])
 def test_an_mp4_cut_short_is_truncated_where_its_table_comes_last(tmp_path: Path, share: float) -> None:
     with pytest.raises(TruncatedVideoError, match="truncated"):
-        probe(str(cut_at(write(tmp_path / "x.mp4", FRAMES), share)))
+        probe(str(truncated_at(write(tmp_path / "x.mp4", FRAMES), share)))
 
 
 @pytest.mark.parametrize("share", [0.2, 0.4, 0.6, 0.9])
 def test_an_mp4_cut_short_is_truncated_where_its_table_comes_first(tmp_path: Path, share: float) -> None:
     with pytest.raises(TruncatedVideoError, match="truncated"):
-        probe(str(cut_at(write(tmp_path / "x.mp4", FRAMES, container_options=FASTSTART), share)))
+        probe(str(truncated_at(write(tmp_path / "x.mp4", FRAMES, container_options=FASTSTART), share)))
 
 
 @pytest.mark.parametrize("share", [0.4, 0.6, 0.9])  # the first third is the header
@@ -103,7 +103,7 @@ def test_an_avi_cut_short_is_truncated(tmp_path: Path, share: float) -> None:
     """Its table counts frames that the recorder dropped, so that counting packets is not enough."""
     path = write(tmp_path / "x.avi", FRAMES, codec="mjpeg", pixel_format="yuvj420p")
     with pytest.raises(TruncatedVideoError, match="truncated"):
-        probe(str(cut_at(path, share)))
+        probe(str(truncated_at(path, share)))
 
 
 def test_an_mp4_that_lacks_its_last_byte_is_truncated(tmp_path: Path) -> None:
@@ -156,7 +156,7 @@ def test_a_quick_look_finds_the_same_frames(tmp_path: Path, suffix: str) -> None
     assert (width, height) == (probed.width, probed.height)
     assert np.array_equal(times, probed.pts_s)
     with pytest.raises(VideoError):
-        skim(str(cut_at(write(tmp_path / "y.mp4", FRAMES, container_options=FASTSTART), 0.9)))
+        skim(str(truncated_at(write(tmp_path / "y.mp4", FRAMES, container_options=FASTSTART), 0.9)))
 
 
 # Files that are unusual, and good.

@@ -167,7 +167,7 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     Args:
         backend: The name of the landmark backend for which the dataset's landmarks were recorded.
     """
-    # The preview model cuts its reference from the video's latents, and needs neither face tokens nor flow.
+    # The preview model crops its reference from the video's latents, and needs neither face tokens nor flow.
     if recipe.data.is_for_preview:
         return f"{recipe.data.layer}/video_moments.safetensors", *list_landmark_fields(backend)
 

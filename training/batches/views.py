@@ -3,7 +3,7 @@
 The crops are the *views* of :mod:`faceloom.training.cpu_models.preview`. They show the upright face in a few frames of
 a sample.
 
-For the preview, the stored latents ``[B, C, F, h, w]`` are thumbnails of the frames, from which the views are cut. The
+For the preview, the stored latents ``[B, C, F, h, w]`` are thumbnails of the frames, from which the views are cropped. The
 base class holds the settings (``recipe``), the model that supplies the landmarks (``backend``), and the way in which
 these are drawn (``render``).
 """
@@ -34,7 +34,7 @@ class ViewPreparer(Preparer):
             extra_fields = {f"{layer}/reference_moments.safetensors": latents[:, :, :1], "face_tokens.npy": tokens}
             return super().__call__({**raw, **extra_fields}, draws)
 
-        # Cut four views from each sample, with their landmark drawings and loss weights. The random choices depend only
+        # Crop four views from each sample, with their landmark drawings and loss weights. The random choices depend only
         # on the seed and the sample's position.
         assert self.backend is not None
         sample_views = []

@@ -35,7 +35,7 @@ def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBa
     can_cache = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
     def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "PreparedBatch":
-        key = repr(raw["meta.json"])  # two datasets may have different cuts of one video
+        key = repr(raw["meta.json"])  # two datasets may have different samples of one video
         if key in cached_batches:
             return replace(cached_batches[key], draws=draws, face_tokens=raw["face_tokens.npy"])
         batch = prepare(raw, draws)

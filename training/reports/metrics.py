@@ -86,7 +86,7 @@ class Metrics:
         world: The number of ranks.
         peak: One rank's peak FLOP/s, for the model FLOPs utilisation (MFU). If it is None (unknown), MFU is not reported.
         resumed_at: The step of the checkpoint from which the run resumes. Lines of later steps are dropped from
-            ``metrics.jsonl``, as is a last line that a crash cut short. TensorBoard hides its events of later steps.
+            ``metrics.jsonl``, as is a last line that a crash truncated. TensorBoard hides its events of later steps.
             W&B keeps them, and ignores new values until the run has passed them.
         run_config: What W&B shows as the run's configuration.
         display: Shows progress and messages, instead of a display on the console.

@@ -84,7 +84,7 @@ class RunLog(logging.Handler):
                 )
                 return
 
-            # A crash may have cut the last line short.
+            # A crash may have truncated the last line.
             file.seek(max(file.seek(0, os.SEEK_END) - 1, 0))
             if file.read(1) not in (b"", b"\n"):
                 file.write(b"\n")

@@ -20,8 +20,8 @@ import numpy as np
 
 from bench.faults.witness import noted
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision, make_ledger_row
 from faceloom.curation.manifest.clips import Clip, open_manifest
 

@@ -9,7 +9,7 @@ from numpy.random import Generator
 from PIL import Image
 
 from faceloom.curation.character.main_person import face_height_px
-from faceloom.curation.quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH_CORNER_INDICES, cut_patch
+from faceloom.curation.quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH_CORNER_INDICES, crop_patch
 
 _MASTER_PX = 480
 _FILTERS = (Image.Resampling.BICUBIC, Image.Resampling.LANCZOS)
@@ -73,7 +73,7 @@ def _blur(picture: np.ndarray, sigma: float) -> np.ndarray:
 
 
 def _cut_middle(face: np.ndarray) -> np.ndarray:
-    return cut_patch(face, np.full(2, len(face) / 2), COARSE_PX / len(face))
+    return crop_patch(face, np.full(2, len(face) / 2), COARSE_PX / len(face))
 
 
 def _soften(master: np.ndarray, px: int, rng: Generator) -> np.ndarray:
@@ -114,4 +114,4 @@ def make_examples(grey: np.ndarray, points: np.ndarray, rng: Generator) -> Itera
     for shown in (face, _disguise(face, px, rng)):
         yield _cut_middle(shown), [coarse, np.nan, compression]
         if px > 90 and compression < 0.6:
-            yield cut_patch(shown, eye * len(shown), FINE_PX / len(shown)), [np.nan, fine, np.nan]
+            yield crop_patch(shown, eye * len(shown), FINE_PX / len(shown)), [np.nan, fine, np.nan]

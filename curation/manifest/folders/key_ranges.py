@@ -143,21 +143,23 @@ class S3KeyLister:
         The boundaries are existing keys, which are found by skipping ahead over ever shorter prefixes. After the names
         0000 to 0159, for example, they are 0200, 0300, …, 1000, 2000, …
         """
-        previous_cut = names[0]
-        cuts = [names[-1]]
+        previous_boundary = names[0]
+        boundaries = [names[-1]]
         prefix_length = len(names[-1])
-        while len(cuts) < _MAX_RANGES_PER_SPLIT:
-            # Keep the prefix up to the first character in which the last two cuts differ. It never grows, so the
+        while len(boundaries) < _MAX_RANGES_PER_SPLIT:
+            # Keep the prefix up to the first character in which the last two boundaries differ. It never grows, so the
             # jumps get longer whenever an earlier character changes.
-            prefix_length = min(prefix_length, len(commonprefix([previous_cut, cuts[-1]])) + 1)  # noqa: RUF071 - by characters
-            previous_cut = cuts[-1]
+            prefix_length = min(prefix_length, len(commonprefix([previous_boundary, boundaries[-1]])) + 1)  # noqa: RUF071 - by characters
+            previous_boundary = boundaries[-1]
 
             # U+10FFFF is the highest code point, so this asks for the first key beyond all those with the prefix.
-            next_names = next(self._read_pages(StartAfter=f"{previous_cut[:prefix_length]}\U0010ffff", MaxKeys=1)).names
-            if not next_names or next_names[0] <= previous_cut or (last is not None and next_names[0] >= last):
+            next_names = next(
+                self._read_pages(StartAfter=f"{previous_boundary[:prefix_length]}\U0010ffff", MaxKeys=1)
+            ).names
+            if not next_names or next_names[0] <= previous_boundary or (last is not None and next_names[0] >= last):
                 break
-            cuts.append(next_names[0])
-        return list(zip(cuts, [*cuts[1:], last], strict=True))
+            boundaries.append(next_names[0])
+        return list(zip(boundaries, [*boundaries[1:], last], strict=True))
 
     def _read_pages(self, **request_args: Any) -> Iterator[S3ListingPage]:
         """Yield pages in the storage's order, up to the end of the folder.

@@ -78,7 +78,7 @@ def find_unsuffixed_videos(listing_cache: ListingCache, contents: FolderContents
 
 
 def _is_first_part(listing_cache: ListingCache, folder: str, name: str, names: set[str]) -> bool:
-    """Return whether a file looks like the first part of a video that the ``split`` command has cut up.
+    """Return whether a file looks like the first part of a video that the ``split`` command has divided.
 
     That command names its parts xaa, xab and so on, and only the first one starts like a video.
     """

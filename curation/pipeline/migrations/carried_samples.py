@@ -1,9 +1,9 @@
-"""Keep the samples of an older dataset when a reviewer's cut causes their manifest entry to be processed again.
+"""Keep the samples of an older dataset when a reviewer's trim causes their manifest entry to be processed again.
 
-In this module, a *segment* is one manifest entry. A cut is applied by processing its segment again. The present
+In this module, a *segment* is one manifest entry. A trim is applied by processing its segment again. The present
 algorithms choose the same samples again if they made them in the first place. But if the dataset was begun with *former
 algorithms*, its samples might change or vanish. They are therefore *carried*: they are copied, with their ledger rows,
-and only the cuts are made anew. The segment's face tracks and stretches come from the new analysis, so each copy is
+and only the trims are made anew. The segment's face tracks and stretches come from the new analysis, so each copy is
 assigned to the face track that shows its face.
 
 A stretch names its face track by the number ``lane`` and the box ``face``, and a kept stretch has the id of its sample
@@ -18,19 +18,19 @@ from pathlib import Path
 
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, Stretch
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import CopyOrigin, Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import STATISTICS, own_statistics, own_texts
-from faceloom.curation.selection.cuts import compute_cut_span_s, is_displaced
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.trims import compute_trim_span_s, is_displaced
 from faceloom.record_types import RowDict
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.decisions.cuts import iter_segment_revisions
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
-from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
+from faceloom.shards.decisions.trims import iter_segment_revisions
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, TRIM_COLUMN
 from faceloom.shards.index import Entry, read_fields, read_index
 from faceloom.shards.schema import TOKENS_FROM_KEY, decode_field
 from faceloom.shards.side_tables.signatures import read_signatures_by_track
@@ -78,13 +78,13 @@ def find_carried_samples(
 ) -> dict[str, list[CarriedSample]]:
     """Return the samples to carry over for each segment that has any from former algorithms, by its id without a revision.
 
-    They include those that earlier cuts have displaced, because these come back when a cut is undone.
+    They include those that earlier trims have displaced, because these come back when a trim is undone.
 
     Args:
         root: A dataset that was begun with former algorithms.
         block_by_segment: The block of each segment that is processed again, by its present id.
     """
-    # The blocks come latest first, so a segment's present revision is met before those that cuts have replaced. It sets
+    # The blocks come latest first, so a segment's present revision is met before those that trims have replaced. It sets
     # the checksum of the source, and an earlier revision is ignored if it has another one. A sample that several
     # revisions hold is taken from the latest.
     checksums: dict[str, str | None] = {}
@@ -143,7 +143,7 @@ def _read_samples(
                 row.get("decoder"),
                 signature=signatures.get(row["track"]),
                 text_boxes=row.get("text_boxes"),
-                texts={name: row[name] for name in (CUT_COLUMN, *own_texts(config)) if row.get(name) is not None},
+                texts={name: row[name] for name in (TRIM_COLUMN, *own_texts(config)) if row.get(name) is not None},
                 track=row["track"],
                 file_checksum=row.get("file_checksum"),
                 copied_from=CopyOrigin(row["clip_id"], row.get(MADE_BY_COLUMN)),
@@ -153,33 +153,33 @@ def _read_samples(
 
 
 def _is_same_sample(sample: CarriedSample, other: CarriedSample) -> bool:
-    """Return whether two samples show the same face at overlapping times, and come from the same cut or both from none."""
+    """Return whether two samples show the same face at overlapping times, and come from the same trim or both from none."""
     overlap_s = min(sample.stretch.t1_s, other.stretch.t1_s) - max(sample.stretch.t0_s, other.stretch.t0_s)
     return (
-        _get_cut_id(sample) == _get_cut_id(other)
+        _get_trim_id(sample) == _get_trim_id(other)
         and overlap_s > OVERLAP_TOLERANCE_S
         and is_same_face(sample.stretch.face, other.stretch.face)
     )
 
 
 Sample = ChosenWindow | CarriedSample
-"""A sample of a segment, which is either cut anew or copied."""
+"""A sample of a segment, which is either extracted anew or copied."""
 
 
 def carry_samples(
-    segment: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], cuts: Sequence[ReviewDecision]
+    segment: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], trims: Sequence[ReviewDecision]
 ) -> tuple[WindowSelection, list[Sample]]:
-    """Replace the automatically chosen windows of a segment by its stored samples, apart from those that a cut displaces.
+    """Replace the automatically chosen windows of a segment by its stored samples, apart from those that a trim displaces.
 
     Args:
-        selection: What today's algorithms have chosen, with the cuts.
-        cuts: The segment's active cuts, oldest first.
+        selection: What today's algorithms have chosen, with the trims.
+        trims: The segment's active trims, oldest first.
 
     Returns:
         The new selection, and all samples in chronological order, with their new ids. If there is none, because the
-        only stored samples belong to undone cuts, the selection is unchanged and its windows are the samples.
+        only stored samples belong to undone trims, the selection is unchanged and its windows are the samples.
     """
-    samples = _apply_cuts(carried, selection.chosen, cuts)
+    samples = _apply_trims(carried, selection.chosen, trims)
     if not samples:
         return selection, [*selection.chosen]
 
@@ -210,46 +210,46 @@ def carry_samples(
             named_samples.append(replace(sample, clip=clip, track=track))
 
     copies = [sample for sample in named_samples if isinstance(sample, CarriedSample)]
-    carried_cuts = dict.fromkeys(filter(None, map(_get_cut_id, copies)))
+    carried_trims = dict.fromkeys(filter(None, map(_get_trim_id, copies)))
     new_selection = replace(
         selection,
         rejected=None,
         chosen=[sample for sample in named_samples if isinstance(sample, ChosenWindow)],
         stretches=_merge_stretches(new_stretches, new_ids, [copy.stretch for copy in copies]),
-        tried_cuts={**selection.tried_cuts, **carried_cuts},
+        tried_trims={**selection.tried_trims, **carried_trims},
     )
     return new_selection, named_samples
 
 
-def _apply_cuts(
-    carried: Sequence[CarriedSample], chosen: Sequence[ChosenWindow], cuts: Sequence[ReviewDecision]
+def _apply_trims(
+    carried: Sequence[CarriedSample], chosen: Sequence[ChosenWindow], trims: Sequence[ReviewDecision]
 ) -> list[Sample]:
-    """Return the samples of the cuts, and the stored automatic samples, without those that a later cut displaces."""
-    samples: list[Sample] = [sample for sample in carried if _get_cut_id(sample) is None]
+    """Return the samples of the trims, and the stored automatic samples, without those that a later trim displaces."""
+    samples: list[Sample] = [sample for sample in carried if _get_trim_id(sample) is None]
     candidates: list[Sample] = [*chosen, *carried]
-    # If a cut has both a new window and a stored sample, the stored sample is used, because it comes later in the list.
-    sample_by_cut = {_get_cut_id(sample): sample for sample in candidates}
-    cut_by_id: dict[str | None, ReviewDecision] = {cut.id: cut for cut in cuts}
-    for cut in cuts:
-        if (cut_sample := sample_by_cut.pop(cut.id, None)) is None:
+    # If a trim has both a new window and a stored sample, the stored sample is used, because it comes later in the list.
+    sample_by_trim = {_get_trim_id(sample): sample for sample in candidates}
+    trim_by_id: dict[str | None, ReviewDecision] = {trim.id: trim for trim in trims}
+    for trim in trims:
+        if (trimmed_sample := sample_by_trim.pop(trim.id, None)) is None:
             continue
-        if isinstance(cut_sample, ChosenWindow):
-            cut_span_s = compute_cut_span_s(cut_sample.face_track, cut_sample.window, cut)
+        if isinstance(trimmed_sample, ChosenWindow):
+            trim_span_s = compute_trim_span_s(trimmed_sample.face_track, trimmed_sample.window, trim)
         else:
-            cut_span_s = _get_span_s(cut_sample)
+            trim_span_s = _get_span_s(trimmed_sample)
         samples = [
             sample
             for sample in samples
-            if not is_same_face(_get_face(sample), _get_face(cut_sample))
-            or not is_displaced(_get_span_s(sample), cut_by_id.get(_get_cut_id(sample)), cut_span_s, cut)
+            if not is_same_face(_get_face(sample), _get_face(trimmed_sample))
+            or not is_displaced(_get_span_s(sample), trim_by_id.get(_get_trim_id(sample)), trim_span_s, trim)
         ]
-        samples.append(cut_sample)
+        samples.append(trimmed_sample)
     return samples
 
 
-def _get_cut_id(sample: Sample) -> str | None:
-    """Return the id of the cut that has made a sample, if any."""
-    return (sample.window if isinstance(sample, ChosenWindow) else sample.decision).texts.get(CUT_COLUMN)
+def _get_trim_id(sample: Sample) -> str | None:
+    """Return the id of the trim that has made a sample, if any."""
+    return (sample.window if isinstance(sample, ChosenWindow) else sample.decision).texts.get(TRIM_COLUMN)
 
 
 def _get_face(sample: Sample) -> Sequence[float] | None:

@@ -1,6 +1,6 @@
-"""Check that a source file still shows the images of a sample that was cut from it, for datasets without checksums.
+"""Check that a source file still shows the images of a sample that was extracted from it, for datasets without checksums.
 
-A few of the sample's frames are cut from the source again. Both versions are shrunk to a grid of cells, and compared in
+A few of the sample's frames are extracted from the source again. Both versions are shrunk to a grid of cells, and compared in
 grey after fitting away any smooth difference in colour conversion. The worst patch of cells decides.
 """
 
@@ -76,7 +76,7 @@ def _measure_difference(probed: Probe, meta: dict[str, Any], sample_frames: dict
     cell_px = max(_MIN_CELL_PX, 4 * HEIGHT / h)
     size = max(1, round((right - left) / cell_px)), max(1, round(HEIGHT / cell_px))
 
-    # Cut the same crop from the source frames whose times are nearest to the sample's. The mode ``wide`` is only a
+    # Extract the same crop from the source frames whose times are nearest to the sample's. The mode ``wide`` is only a
     # label, and the last argument allows all columns of the source.
     window = CropWindow(x, y, w, h, "wide", (0, probed.width))
     source_frames = FrameReader(probed).frames(

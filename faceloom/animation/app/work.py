@@ -48,7 +48,7 @@ _MAX_COPY_PX = 1280
 """The limit on the longer side of a playable copy. It leaves enough detail to animate with a part that the user trims."""
 _MAX_COPY_FPS = 30.0
 _MAX_STEM_BYTES = 80
-"""The limit on each upload's part of a result's name. Gradio cuts names off at 200 bytes."""
+"""The limit on each upload's part of a result's name. Gradio truncates names at 200 bytes."""
 
 
 @dataclass(frozen=True)
@@ -265,7 +265,7 @@ def _read_audio(video_info: Probe, length_s: float) -> list[NDArray[np.float32]]
 
 
 def _shorten_stem(path: Path) -> str:
-    """Return an upload's name without its suffix, cut off at the length limit. Gradio has removed unsafe characters."""
+    """Return an upload's name without its suffix, truncated at the length limit. Gradio has removed unsafe characters."""
     return path.stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore")
 
 

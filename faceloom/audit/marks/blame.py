@@ -55,18 +55,18 @@ def find_explaining_limits(
         for setting_limits, _, badness in group_limits_by_setting(limits, columns)
     ]
     while candidates and (
-        best_cut := _find_significant_cut(
+        best_cutoff := _find_significant_cutoff(
             np.array([badness[is_counted] for _, badness in candidates]), is_drop[is_counted]
         )
     ):
-        limit, badness = candidates.pop(best_cut[0])
-        is_explained = is_drop & (badness >= best_cut[1])
+        limit, badness = candidates.pop(best_cutoff[0])
+        is_explained = is_drop & (badness >= best_cutoff[1])
         yield limit, np.flatnonzero(is_explained).tolist()
         is_drop = is_drop & ~is_explained
         is_counted = is_counted & ~is_explained
 
 
-def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, float] | None:
+def _find_significant_cutoff(badness: Floats, is_dropped: Flags) -> tuple[int, float] | None:
     """Find the setting and threshold that best separate the dropped samples from the others, and test them against chance.
 
     Args:
@@ -82,34 +82,34 @@ def _find_significant_cut(badness: Floats, is_dropped: Flags) -> tuple[int, floa
     if num_drops < MIN_CORRECTED or num_drops == num_samples:
         return None
 
-    # Sort the samples from worst to best. Each candidate cut rejects the first few, and must lie between different
+    # Sort the samples from worst to best. Each candidate cutoff rejects the first few, and must lie between different
     # values.
     order = np.argsort(-badness, axis=1, kind="stable")
     sorted_badness = np.take_along_axis(badness, order, axis=1)
     num_rejected = np.arange(1, num_samples)
-    can_cut = sorted_badness[:, :-1] > sorted_badness[:, 1:]
+    can_separate = sorted_badness[:, :-1] > sorted_badness[:, 1:]
     chance_spread = np.sqrt(num_rejected * (num_samples - num_rejected))
 
-    def score_cuts(is_drop: Flags) -> Floats:
-        """Score each cut by how many more drops it rejects than chance would, relative to the spread of that number.
+    def score_cutoffs(is_drop: Flags) -> Floats:
+        """Score each cutoff by how many more drops it rejects than chance would, relative to the spread of that number.
 
-        The score is 0 if the cut splits equal values, or rejects too few drops in excess of good samples.
+        The score is 0 if the cutoff splits equal values, or rejects too few drops in excess of good samples.
         """
         num_caught = np.cumsum(is_drop[order[:, :-1]], axis=1)
 
         # `2 * num_caught - num_rejected` is the rejected drops minus the rejected good samples. A new threshold must
         # correct at least `MIN_CORRECTED` samples on balance.
-        is_worthwhile = can_cut & (2 * num_caught - num_rejected >= MIN_CORRECTED)
+        is_worthwhile = can_separate & (2 * num_caught - num_rejected >= MIN_CORRECTED)
         return np.where(is_worthwhile, (num_caught - num_rejected * num_drops / num_samples) / chance_spread, 0.0)
 
     # Compare the best score with those of shuffled marks. The real marks count as one of the permutations.
-    scores = score_cuts(is_dropped)
+    scores = score_cutoffs(is_dropped)
     rng = np.random.default_rng(0)
     num_as_good = 1
     best_score = scores.max()
     for _ in range(_NUM_SHUFFLES):
-        num_as_good += bool(score_cuts(rng.permutation(is_dropped)).max() >= best_score)
+        num_as_good += bool(score_cutoffs(rng.permutation(is_dropped)).max() >= best_score)
         if num_as_good > SIGNIFICANCE_LEVEL * (_NUM_SHUFFLES + 1):
             return None
-    setting_index, cut_index = np.unravel_index(np.argmax(scores), scores.shape)
-    return int(setting_index), float(sorted_badness[setting_index, cut_index])
+    setting_index, cutoff_index = np.unravel_index(np.argmax(scores), scores.shape)
+    return int(setting_index), float(sorted_badness[setting_index, cutoff_index])

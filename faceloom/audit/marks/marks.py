@@ -11,7 +11,6 @@ from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     MAX_TEXT_CHARACTERS,
@@ -23,6 +22,7 @@ from faceloom.shards.decisions.decisions import (
 from faceloom.shards.decisions.left_out import get_dropped_ids
 from faceloom.shards.decisions.origins import get_sample_place
 from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.trims import read_made_trims
 
 
 def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = lambda _: None) -> int:
@@ -48,11 +48,11 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
 
     decisions = read_decisions(root)
     known_ids = {decision.id for decision in decisions}
-    made_cuts = read_made_cuts(root, read_sample_spans(root), decisions)
+    made_trims = read_made_trims(root, read_sample_spans(root), decisions)
 
     # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
     dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
-    marked_decisions = [_make_decision(mark, made_cuts) for mark in usable_marks]
+    marked_decisions = [_make_decision(mark, made_trims) for mark in usable_marks]
     new_decisions = [decision for decision in marked_decisions if decision.id not in known_ids]
     accepted_decisions = [
         decision
@@ -97,24 +97,24 @@ def _update_notes(decisions: Sequence[ReviewDecision], marked: Sequence[ReviewDe
     return [decision.model_copy(update=changes_by_id.get(decision.id)) for decision in decisions]
 
 
-def _make_decision(mark: ReviewMark, made_cuts: Mapping[str, ReviewDecision]) -> ReviewDecision:
+def _make_decision(mark: ReviewMark, made_trims: Mapping[str, ReviewDecision]) -> ReviewDecision:
     """Convert a mark into a decision. Its id depends only on the footage and the verdict, so that a second import is
     noticed.
 
     Args:
-        made_cuts: The cut that has made each sample, by sample id.
+        made_trims: The trim that has made each sample, by sample id.
     """
     review = mark.review
     is_sample = mark.outcome == "kept"
     place = mark.place
-    # A sample's origin is its time span before a reviewer cut it by hand.
-    if is_sample:  # Its place needs the sample's origin, so that the decision follows it through cuts.
-        place = get_sample_place(place.model_dump() | {"source_key": place.source, "clip_id": place.sample}, made_cuts)
+    # A sample's origin is its time span before a reviewer trimmed it by hand.
+    if is_sample:  # Its place needs the sample's origin, so that the decision follows it through trims.
+        place = get_sample_place(place.model_dump() | {"source_key": place.source, "clip_id": place.sample}, made_trims)
 
     # Choose what the decision's id is hashed from. For a sample, that is only the sample's id. If its time span were
-    # included, the same row of the table would be imported again after the footage was cut differently, and would drop
-    # whichever sample then has that id. All stretches of a video share the video's id, so they are told apart by their
-    # place.
+    # included, the same row of the table would be imported again after the footage was divided into other samples, and
+    # would drop whichever sample then has that id. All stretches of a video share the video's id, so they are told
+    # apart by their place.
     subject = [place.dataset, place.source, *place.span_s, place.face] if review.is_of_stretch else place.sample
 
     # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.

@@ -1,7 +1,7 @@
 """Match reviewers' judgements to the footage in a dataset's ledger.
 
 A mark's *subject* is a ledger row or a rejected stretch. A decision names its subject by a place, so it can still be
-matched after the footage was cut differently.
+matched after the footage was divided into other samples.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -267,7 +267,7 @@ class _MarkSubjects:
     def find_best_match(self, place: FaceSpan, was_rejected: bool) -> int | None:
         """Return the subject that overlaps ``place`` the longest, or None if there is no match.
 
-        Only one subject is returned, so that a decision stays a single mark after the footage was cut differently.
+        Only one subject is returned, so that a decision stays a single mark after the footage was divided into other samples.
 
         Args:
             was_rejected: Whether the decision was about a rejected stretch.

@@ -34,9 +34,9 @@ from faceloom.curation.selection.selection import WindowSelection
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.record_types import Stretch
-from faceloom.shards.decisions.cuts import list_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
-from faceloom.shards.format.ledger_columns import TRIED_CUTS_COLUMN
+from faceloom.shards.decisions.trims import list_trims
+from faceloom.shards.format.ledger_columns import TRIED_TRIMS_COLUMN
 from faceloom.shards.format.photos import PHOTO_DURATION_S
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, VideoTables
@@ -45,7 +45,7 @@ from faceloom.video.frame_times import analysis_fps
 from faceloom.weights.models import model_path
 
 CLIP_COLUMNS = [field.name for field in fields(Clip)]
-COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
+COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_TRIMS_COLUMN]
 """The ledger columns that :func:`reselect_block` needs."""
 Span = tuple[float, float, int | None]
 """A start and an end time in seconds, and a face track number, or None if the span belongs to no face track."""
@@ -96,10 +96,10 @@ def reselect_block(
         clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
         tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
 
-        # A cut is a sample that a reviewer chose by hand. Replay those that the original run tried on this video.
-        tried_cuts = json.loads(row.get(TRIED_CUTS_COLUMN) or "{}")
-        reviewer_cuts = (
-            [cut for cut in list_cuts(read_decisions(dataset)) if cut.id in tried_cuts] if tried_cuts else []
+        # A trim is a sample that a reviewer chose by hand. Replay those that the original run tried on this video.
+        tried_trims = json.loads(row.get(TRIED_TRIMS_COLUMN) or "{}")
+        reviewer_trims = (
+            [trim for trim in list_trims(read_decisions(dataset)) if trim.id in tried_trims] if tried_trims else []
         )
 
         for query, (totals, samples) in zip(queries, results, strict=True):
@@ -116,7 +116,7 @@ def reselect_block(
                 is_unchanged = True
                 selection = WindowSelection()
             else:
-                selection = None if is_unchanged else _reselect_clip(clip, tables, query.config, reviewer_cuts)
+                selection = None if is_unchanged else _reselect_clip(clip, tables, query.config, reviewer_trims)
             video_samples = list(_iter_predicted_samples(clip, old_stretches, selection, query.config))
             totals.add(
                 _compute_clip_totals(
@@ -136,12 +136,12 @@ def reselect_block(
 
 
 def _reselect_clip(
-    clip: Clip, tables: VideoTables, config: CurationConfig, cuts: Sequence[ReviewDecision] = ()
+    clip: Clip, tables: VideoTables, config: CurationConfig, trims: Sequence[ReviewDecision] = ()
 ) -> WindowSelection | None:
     """Run the window selection on a video's stored analysis.
 
     Args:
-        cuts: The samples that reviewers have cut from the video by hand.
+        trims: The samples that reviewers have trimmed from the video by hand.
 
     Returns:
         The selection. None if the analysis lacks even the shots, or if ``config`` would analyse other frames.
@@ -154,7 +154,7 @@ def _reselect_clip(
         return None
     store = AnalysisStore(clip.clip_id, stored_segments[0][0], tables, footage=False)
     try:
-        return VideoPipeline(clip, load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
+        return VideoPipeline(clip, load_canonical_face(), config, StepClock(), store, trims=trims).select_from_segments(
             segments
         )
     except NotAnalysed:

@@ -1,6 +1,6 @@
 """Format the result of ``faceloom calibrate``, as text or as JSON.
 
-Each row of ``Calibration.statistics`` lists its limits, with the fraction of videos that pass and the cut, if any.
+Each row of ``Calibration.statistics`` lists its limits, with the fraction of videos that pass and the cutoff, if any.
 """
 
 from collections.abc import Iterator
@@ -37,12 +37,12 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
 
 
 def format_brief_calibration(calibration: Calibration) -> Iterator[str]:
-    """Yield the text report, omitting the statistics whose limits reject no video and have no proposed cut."""
+    """Yield the text report, omitting the statistics whose limits reject no video and have no proposed cutoff."""
     rows = calibration.statistics
     shown_rows = tuple(
         row
         for row in rows
-        if any(row.clips and (pass_fraction < 1 or cut is not None) for _, pass_fraction, cut in row.limits)
+        if any(row.clips and (pass_fraction < 1 or cutoff is not None) for _, pass_fraction, cutoff in row.limits)
     )
     if num_hidden := len(rows) - len(shown_rows):
         note = f"no video is rejected by {pluralize(num_hidden, 'other statistic')}; use --statistic NAME or --json"
@@ -79,16 +79,16 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
 
 def _format_proposals(calibration: Calibration) -> Iterator[str]:
     """Yield the proposed settings as a YAML file with the reasons in comments, or a line that says why there are none."""
-    if not calibration.cuts:
+    if not calibration.cutoffs:
         yield f"nothing to propose: {calibration.empty_message}"
         return
     yield "# Proposed settings, as a file for `faceloom curate --config`."
     yield "curate:"
 
     # The fragment has the proposed values, nested by section as in a configuration file.
-    for section, cuts in calibration.fragment()["curate"].items():
+    for section, cutoffs in calibration.fragment()["curate"].items():
         yield f"  {section}:"
-        for name, value in cuts.items():
+        for name, value in cutoffs.items():
             path = f"{section}.{name}"
             current_value = read_setting(calibration.config, path)
             yield f"    # now {'off' if current_value is None else f'{current_value:.4g}'}; {calibration.reasons[path]}"
@@ -113,9 +113,9 @@ def calibration_json(calibration: Calibration) -> dict[str, Any]:
                         "at_most": limit.at_most,
                         "absolute": limit.absolute,
                         "pass_share": pass_fraction,
-                        "proposed": cut,
+                        "proposed": cutoff,
                     }
-                    for limit, pass_fraction, cut in row.limits
+                    for limit, pass_fraction, cutoff in row.limits
                 ],
             }
             for row in calibration.statistics

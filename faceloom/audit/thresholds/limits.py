@@ -67,7 +67,7 @@ class Limit:
         compared_values = self.judged(values)
         return float(np.mean(compared_values <= self.threshold if self.at_most else compared_values >= self.threshold))
 
-    def cut(self, values: Floats, quantile: float) -> float | None:
+    def propose_cutoff(self, values: Floats, quantile: float) -> float | None:
         """Return a threshold that rejects a given fraction of the values.
 
         A lower limit rejects the lowest ``quantile`` of them, but is at least ``NOISE_MARGIN`` times the noise, before

@@ -206,9 +206,9 @@ def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Re
 def match_stretch_reviews(stretches: pa.Table, reviews: Sequence[Review]) -> dict[int, Review]:
     """Match the reviews of stretches to rejected stretches, and return them by index. Others are left out.
 
-    The source, the time span and the face track must be the same, so a review never reaches footage that was cut
-    differently or has become a sample. The video's id may have changed, and only decides between sources of the same
-    name.
+    The source, the time span and the face track must be the same, so a review never reaches footage that was divided
+    into other samples or has become a sample. The video's id may have changed, and only decides between sources of the
+    same name.
 
     Args:
         stretches: Needs the columns ``clip_id``, ``source_key``, ``t0_s``, ``t1_s`` and ``lane``.

@@ -5,9 +5,9 @@ The forecast comes from a cost model, and neither curates footage nor imports to
 wall time, and ``display.py`` formats the result. ``budget.py`` implements ``--sample``, which measures a trial run
 instead.
 
-A *pool* is a group of workers that do the same job. *Face workers* analyse the footage and cut the samples, *flow
+A *pool* is a group of workers that do the same job. *Face workers* analyse the footage and extract the samples, *flow
 workers* add optical flow and face tokens, and *measure workers* run the measures that need a GPU. The *driver* is the
 process that runs the command. The *closing steps* run after the last block, for example to find people and
-near-duplicates. An export is *precut* if its clips are cut during curation, while the frames are in memory. A video
+near-duplicates. An export is *extracted early* if its clips are made during curation, while the frames are in memory. A video
 that is not split counts as one segment.
 """

@@ -57,7 +57,7 @@ _SERIAL_KEYS = 80_000
 LENGTH_REQUESTS_PER_FILE = 4
 WRITER_REQUESTS_PER_BLOCK = 20
 CLOSING_REQUESTS_PER_BLOCK = 13
-PRECUT_REQUESTS_PER_CLIP = 2
+REQUESTS_PER_EARLY_CLIP = 2
 PLACING_REQUESTS_PER_CLIP = 4
 PLACING_REQUESTS_PER_BLOCK = 16
 
@@ -106,8 +106,8 @@ class RunSize:
     prompts_s: float = 0.0
     """The CPU seconds that the writers spend on prompts."""
     clips: float = 0.0
-    is_precut: bool = False
-    """Whether the exported clips are cut during curation, so that no source is fetched a second time."""
+    is_extracted_early: bool = False
+    """Whether the exported clips are extracted during curation, so that no source is fetched a second time."""
     stills: float = 0.0
     people: float = 1.0
     """The number of people who get stills."""
@@ -166,13 +166,14 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
     # On several nodes, tasks share the listing of a remote folder after its first keys.
     num_serial_keys = min(load.files, _SERIAL_KEYS + load.files / num_tasks) if nodes > 1 else load.files
 
-    # Workers are idle during their transfers. An export that is not precut fetches the footage a second time.
+    # Workers are idle during their transfers. An export that is not extracted early fetches the footage a second time.
     transferred_bytes = (
-        load.fetched_bytes * (2 if load.clips and not load.is_precut else 1) + load.remote_out * load.export_bytes
+        load.fetched_bytes * (2 if load.clips and not load.is_extracted_early else 1)
+        + load.remote_out * load.export_bytes
     )
     transfer_wait_s = (
         transferred_bytes / STREAM_BYTES_PER_S
-        + load.remote_out * load.clips * PRECUT_REQUESTS_PER_CLIP * REQUEST_LATENCY_S
+        + load.remote_out * load.clips * REQUESTS_PER_EARLY_CLIP * REQUEST_LATENCY_S
     )
     added_s = {
         "listing": load.files * PLAN_S_PER_FILE + is_footage_remote * num_serial_keys * REMOTE_LISTING_S_PER_FILE,
@@ -231,7 +232,7 @@ def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> 
         )
         parallel_s = run_size.clips * REMOTE_PLACING_S_PER_CLIP + num_requests * REQUEST_LATENCY_S
 
-    # A clip that was not cut during curation needs a call to a worker of its own.
-    if not run_size.is_precut:
+    # A clip that was not extracted during curation needs a call to a worker of its own.
+    if not run_size.is_extracted_early:
         serial_s += run_size.clips * DISPATCH_S_PER_CALL / num_nodes
     return serial_s + parallel_s / min(num_tasks, run_size.blocks)

@@ -2,7 +2,7 @@
 
 A *candidate* is a person of the dataset who resembles the photo. Their ``face_track`` is the row of the table of people
 that shows them best. It has the id of its manifest entry (``clip_id``), the number of that entry's block (``part``),
-and the time and the box of the best view (``best_s``, ``best_box``). The faces are cut from the original footage.
+and the time and the box of the best view (``best_s``, ``best_box``). The faces are cropped from the original footage.
 """
 
 from collections.abc import Sequence

@@ -89,7 +89,7 @@ class Relisting:
         self._stays = np.zeros(len(is_listed), bool)
         """For each of ``_clips``, whether it stays in the dataset although the list lacks it."""
 
-        # Rows can be removed only by the user's own list, and only if --limit does not cut it short.
+        # Rows can be removed only by the user's own list, and only if --limit does not truncate it.
         # `request.manifest` is the manifest that the build itself writes.
         is_unlimited = plan.original_manifest.count(request.limit) == plan.original_manifest.clips
         if is_from_list and is_unlimited and request.footage.absolute() != request.manifest.absolute():

@@ -85,12 +85,12 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     begin()
 
     # Curate. The runner takes over the shots, faces and landmarks that the reused builds have stored. Where possible,
-    # it also captions the samples and cuts the export's clips while their data is in memory.
+    # it also captions the samples and extracts the export's clips while their data is in memory.
     log_path = logs.default_file(request.dataset, "curate")
     with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
         reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused_datasets) if setup.reused_datasets else None
-        precutter = setup.export.make_precutter(plan.config) if setup.export else None
-        runner = Runner(plan, pool_sizes, report, reusable_analysis, captioning, precutter)
+        early_extractor = setup.export.make_early_extractor(plan.config) if setup.export else None
+        runner = Runner(plan, pool_sizes, report, reusable_analysis, captioning, early_extractor)
         runner.run()
     relisting.apply()
     # Register again, because the dataset has an id only now that it is complete.

@@ -20,19 +20,19 @@ from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.prompts import PROMPTS_NAME
 
 
-def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
+def check_contents(dataset: Path, *, makes_stills: bool = False) -> None:
     """Raise :class:`UserError` if the dataset has lost a file.
 
     The prompts file is not checked, because the prompts step deals with its loss. In a dataset without an inventory, a
     missing table of copies (near-duplicates) is accepted.
 
     Args:
-        cuts_stills: Whether this run makes stills. Lost stills are then removed from the inventory instead of being
+        makes_stills: Whether this run makes stills. Lost stills are then removed from the inventory instead of being
             reported.
     """
     if not has_file(dataset, INVENTORY_NAME):
         accept_missing_copies(dataset)
-    if cuts_stills and has_file(dataset, INVENTORY_NAME):
+    if makes_stills and has_file(dataset, INVENTORY_NAME):
         forget_lost_files(dataset, STILLS_NAME)
     raise_if_files_lost(dataset, exclude=[PROMPTS_NAME])
 

@@ -5,7 +5,7 @@ Start with ``fallback.py``, which makes the captions that need no model. The *ca
 stands for the trained person in every prompt. These options are stored in ``prompts.json`` by
 ``shards/side_tables/prompts.py``.
 
-A caption describes the *clip*, the MP4 that an export will cut for a sample. Its crop and length may differ from the
+A caption describes the *clip*, the MP4 that an export will extract for a sample. Its crop and length may differ from the
 sample's (``view.py``). If it is longer, its landmarks come from the *analysis*, the face tracks that curation stored
 for the whole video.
 

@@ -7,7 +7,7 @@ from faceloom.captions.measured import FIELDS
 from faceloom.captions.prompts.descriptions import describe_fields
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation.audio.transcript import CONFIDENCE_COLUMN, LANGUAGE_COLUMN, WORDS_COLUMN, Transcript
-from faceloom.curation.cutting.shared_tokens import EncodedFields
+from faceloom.curation.extraction.shared_tokens import EncodedFields
 from faceloom.curation.ledger import Decision
 from faceloom.ingest.sidecars.captions import get_label_caption
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL

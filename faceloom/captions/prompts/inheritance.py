@@ -1,13 +1,13 @@
 """Carry the captions that ``faceloom captions`` stored in an earlier build over to a build that reuses it.
 
-A build cannot make these captions again. Its samples may be cut differently, so they are matched to the earlier ones by
-source video, time span and face.
+A build cannot make these captions again. Its samples may have other times or crops, so they are matched to the earlier
+ones by source video, time span and face.
 
 *Source* has two meanings here. A sample's source is its video, which ``dataset`` and ``source_key`` name. A caption's
 ``source`` says who wrote it, such as ``table`` for a table that was passed to ``faceloom captions``. A sample is
 *replaced* if its video was processed again or is no longer listed. It is then still stored, but does not count. A *face
-span* is a time span of one face in one video. A *cut* is a reviewer's choice of a sample's time, and a sample's
-*origin* is its time span before any cut.
+span* is a time span of one face in one video. A *trim* is a reviewer's choice of a sample's time, and a sample's
+*origin* is its time span before any trim.
 """
 
 from collections import defaultdict
@@ -23,12 +23,12 @@ from faceloom.duplicates.renamed_sources import SourceRenaming
 from faceloom.host.messages.plural import pluralize
 from faceloom.record_types import SourceName
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
-from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.decisions.origins import get_sample_place
 from faceloom.shards.decisions.places import FaceSpanIndex, list_committed_blocks, read_sample_spans
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, SampleCaptions
+from faceloom.shards.decisions.trims import read_made_trims
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
@@ -44,7 +44,7 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
 
     A sample gets the caption of the earlier sample that it overlaps most, provided that they share at least half of the
     shorter one. Failing that, it gets the caption of its source, if the source had several samples and a table gave all
-    of them the same one. A sample that already has such an irreplaceable caption keeps it. Samples that cuts have moved
+    of them the same one. A sample that already has such an irreplaceable caption keeps it. Samples that trims have moved
     are compared at their origins.
     """
     replaced = read_replaced(earlier)
@@ -132,24 +132,24 @@ def _match_by_origin(
     """Return the caption of the earlier sample whose origin overlaps most, by row of ``samples``, where the overlap is
     large enough.
     """
-    earlier_cuts = read_made_cuts(renaming.earlier, earlier_samples, read_decisions(renaming.earlier))
-    cuts = read_made_cuts(renaming.dataset, samples, read_decisions(renaming.dataset))
-    is_cut = np.asarray(pc.is_in(samples["clip_id"], pa.array(list(cuts), pa.string())), bool)
-    resolver = DecisionResolver(samples, None, cuts=cuts)
+    earlier_trims = read_made_trims(renaming.earlier, earlier_samples, read_decisions(renaming.earlier))
+    trims = read_made_trims(renaming.dataset, samples, read_decisions(renaming.dataset))
+    is_trimmed = np.asarray(pc.is_in(samples["clip_id"], pa.array(list(trims), pa.string())), bool)
+    resolver = DecisionResolver(samples, None, trims=trims)
     span_index = FaceSpanIndex(samples)
     best_by_row = dict[int, tuple[float, Caption]]()
     for old_sample, caption in captioned_samples:
-        for place in renaming.rename_face_spans((get_sample_place(old_sample, earlier_cuts),)):
-            # `place` is the earlier sample's face span, under a name that its video has now. A new sample that a cut
+        for place in renaming.rename_face_spans((get_sample_place(old_sample, earlier_trims),)):
+            # `place` is the earlier sample's face span, under a name that its video has now. A new sample that a trim
             # has made may lie elsewhere, so the resolver finds it by its origin, and it outranks any overlap (inf). Any
             # other new sample still lies at its origin, and is compared with the earlier sample's origin by time.
-            if cuts:
-                best_by_row |= {row: (np.inf, caption) for row in resolver.find_sample(place) if is_cut[row]}
+            if trims:
+                best_by_row |= {row: (np.inf, caption) for row in resolver.find_sample(place) if is_trimmed[row]}
             span = place
             if place.origin_s:
                 span = place.model_copy(update={"t0_s": place.origin_s[0], "t1_s": place.origin_s[1]})
             rows = span_index.find_overlapping(span)
-            for row in rows[~is_cut[rows]].tolist():
+            for row in rows[~is_trimmed[rows]].tolist():
                 starts, ends = np.array([[span.t0_s, span_index.t0_s[row]], [span.t1_s, span_index.t1_s[row]]], float)
                 # A sample without times was matched by its id, which counts as a full overlap. Its duration is NaN, so
                 # the test is written as `not ... <`, which NaN passes.

@@ -70,11 +70,11 @@ class ClipFormat:
         if self.crop is None or self.extend_meta(meta) is not meta:
             return False
 
-        # A sample is the export's crop, cut or padded to 3:2. So it shows all of that crop if it is at least as wide.
+        # A sample is the export's crop, cropped or padded to 3:2. So it shows all of that crop if it is at least as wide.
         return self.crop == "sample" or bool(meta["framed"]["crop_xywh"][2] <= meta["crop_xywh"][2])
 
     def extend_meta(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """Return a sample's ``meta.json`` with the crop and times of the span from which its clip is cut.
+        """Return a sample's ``meta.json`` with the crop and times of the span from which its clip is extracted.
 
         That is the longer span around the sample, if one is recorded and the sample is too short for the longest clip.
         Otherwise the same object is returned.

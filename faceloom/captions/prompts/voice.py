@@ -4,7 +4,7 @@ An uncertain case gives no answer, because a prompt may go on to quote the speec
 
 The sample's statistics may say for how many seconds the person shown speaks (``speaker_speaking_s``) and listens to
 somebody else (:data:`LISTENING_COLUMN`), and what fraction of the audio is speech (``speech_share``). In its
-``meta.json``, ``longer`` is a longer span around the sample, from which a long clip can be cut.
+``meta.json``, ``longer`` is a longer span around the sample, from which a long clip can be extracted.
 """
 
 from typing import Any, Literal

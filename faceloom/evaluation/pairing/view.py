@@ -40,7 +40,7 @@ class View:
 
 
 def view(footage: Footage, faces: FaceTracker) -> View:
-    """Track the face in a video, and cut out its thumbnails. The video must have been sampled at :data:`FPS`."""
+    """Track the face in a video, and crop its thumbnails. The video must have been sampled at :data:`FPS`."""
     buffered_frames: list[NDArray[np.uint8]] = []
 
     def iter_and_buffer_frames() -> Iterator[Frame]:

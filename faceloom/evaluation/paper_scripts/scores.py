@@ -80,7 +80,7 @@ def expression(result: Points, driver: Points) -> float:
 def pose(result: Sequence[Points], driver: Sequence[Points]) -> float:
     """Return the script's pose score: the mean distance of body joints from those in the most similar driving frame.
 
-    The script compares OpenPose's candidates in the order in which they were found, cut to the shorter list. It does
+    The script compares OpenPose's candidates in the order in which they were found, truncated to the shorter list. It does
     not know which joints they are, so a missing one shifts all that follow. The distance is L1 over the points, divided
     by 1200 px and by 16. Frames with a distance above 1 or without a candidate do not count, and the score is 0 if no
     frame counts.
@@ -102,7 +102,7 @@ def pose(result: Sequence[Points], driver: Sequence[Points]) -> float:
 
 
 def _sum_joint_distances(a: Points, b: Points) -> float:
-    """Return the L1 distance between two lists of joints, after cutting the longer list to the length of the shorter."""
+    """Return the L1 distance between two lists of joints, after truncating the longer list to the length of the shorter."""
     num_joints = min(len(a), len(b))
     return float(np.abs(a[:num_joints].astype(np.float64) - b[:num_joints].astype(np.float64)).sum())
 

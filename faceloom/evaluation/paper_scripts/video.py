@@ -55,7 +55,7 @@ def legacy_face(frame: Frame, detector: Scrfd) -> LegacyFace | None:
     """Return the largest face in a frame (uint8 RGB), or None if there is none.
 
     If no face is found, the detection is repeated with a grey border of a quarter of the frame's size on each side. In
-    that case, ArcFace's crop is cut from the bordered image, and that of the other models from the original frame.
+    that case, ArcFace's crop is taken from the bordered image, and that of the other models from the original frame.
 
     The face is detected and aligned exactly as in SkyReels-A1's evaluation scripts.
     """

@@ -26,7 +26,7 @@ from faceloom.shards.format.inventory import has_file
 if TYPE_CHECKING:
     from faceloom.builder.forecast.work import WorkEstimate
     from faceloom.builder.setup import BuildSetup
-    from faceloom.exports.clips.precutter import Precutter
+    from faceloom.exports.clips.early_extractor import EarlyExtractor
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class RequestedClips:
 class BuildExport:
     """What a build needs of its export before, during and after curation.
 
-    The modules that cut clips are imported only when there is work for them.
+    The modules that extract clips are imported only when there is work for them.
 
     Attributes:
         clips: What ``--for`` asks for, or None if the build only keeps an existing export up to date.
@@ -105,14 +105,14 @@ class BuildExport:
             tuple(map(target.count_written_frames, lengths)), target.fps, crop, None if crop else shapes, config.storage
         )
 
-    def make_precutter(self, config: CurationConfig) -> "Precutter | None":
-        """Create the object that cuts the export's clips during curation.
+    def make_early_extractor(self, config: CurationConfig) -> "EarlyExtractor | None":
+        """Create the object that extracts the export's clips during curation.
 
         Returns:
-            None if nothing is exported, if the clips cannot be precut, or if the options may leave out most of them.
+            None if nothing is exported, if the clips cannot be extracted early, or if the options may leave out most of them.
         """
-        from faceloom.exports.clips.precuts import can_precut, can_precut_videos
-        from faceloom.exports.clips.precutter import Precutter
+        from faceloom.exports.clips.early_clips import can_extract_early, can_extract_videos_early
+        from faceloom.exports.clips.early_extractor import EarlyExtractor
         from faceloom.exports.reframing import ExportCrops
 
         request = self._request
@@ -123,17 +123,17 @@ class BuildExport:
         if clips.options.selection or clips.options.voice_references or request.person:
             return None
         target = clips.target
-        if target.are_takes(clips.lengths):  # A precut is held in memory, and a take's would grow with its length.
+        if target.are_takes(clips.lengths):  # An early clip is held in memory, and a take's would grow with its length.
             return None
         export_crops = ExportCrops(clips.crops, config)
-        if not (can_precut(target, export_crops) or can_precut_videos(target, export_crops)):
+        if not (can_extract_early(target, export_crops) or can_extract_videos_early(target, export_crops)):
             return None
 
         # Each clip comes with a video of its drawn landmarks. The lines must be as thick as those in an existing export.
         if "control" in target.parts:
             record = read_record(request.export) if read_bytes_if_exists(request.export / EXPORT_RECORD_NAME) else None
             target = replace(target, thickness=record.line_thickness if record else choose_thickness(clips.crops.sizes))
-        return Precutter(str(request.dataset.absolute()), target, clips.lengths, export_crops)
+        return EarlyExtractor(str(request.dataset.absolute()), target, clips.lengths, export_crops)
 
     def update(self, setup: "BuildSetup", report_progress: Callable[[int, int], None]) -> ExportSummary:
         """Bring the export up to date with the finished dataset. :func:`run_export_step` describes the arguments."""
@@ -162,9 +162,11 @@ class BuildExport:
         if self.clips is None:
             return work
 
-        # An export with references has to read the source again, so it does not count as precut.
-        is_precut = self.make_precutter(config) is not None and "reference" not in self.clips.target.parts
-        return add_export_work(work, self.clips, MEASURED_COSTS, is_precut=is_precut)
+        # An export with references has to read the source again, so it does not count as extracted early.
+        is_extracted_early = (
+            self.make_early_extractor(config) is not None and "reference" not in self.clips.target.parts
+        )
+        return add_export_work(work, self.clips, MEASURED_COSTS, is_extracted_early=is_extracted_early)
 
     def iter_uncounted_effects(self, config: CurationConfig, *, has_samples: bool) -> Iterator[str]:
         """Yield a phrase for each cost or saving of the requested clips that :meth:`add_work` ignores.

@@ -1,7 +1,7 @@
 """Read a build's existing export for the audit page, the review's cache, and the commands that suggest a rebuild.
 
 The export has one *fragment* file of outcomes per block. A *twin* is a sample that the export has under an earlier id,
-from before a reviewer cut another sample from the same manifest entry.
+from before a reviewer trimmed another sample from the same manifest entry.
 """
 
 from collections.abc import Sequence
@@ -80,7 +80,7 @@ class ExportFolder:
 
     def for_page(self) -> ExportLookup:
         """Find the export's twins, and return the functions through which the page reads the export."""
-        from faceloom.exports.updates.recut import find_exported_twins
+        from faceloom.exports.updates.retrimmed import find_exported_twins
 
         with suppress(UserError):
             self._twins = find_exported_twins(self._dataset, self.folder)

@@ -27,14 +27,15 @@ _FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask
 
 
 def add_export_work(
-    work: WorkEstimate, clips: "RequestedClips", costs: MeasuredCosts, *, is_precut: bool = True
+    work: WorkEstimate, clips: "RequestedClips", costs: MeasuredCosts, *, is_extracted_early: bool = True
 ) -> WorkEstimate:
     """Return an estimate that also includes the export.
 
     Each sample is assumed to give the longest clip that fits, until the limit of ``--take`` is reached.
 
     Args:
-        is_precut: Whether the clips are cut during curation. Otherwise the time for decoding them again is added.
+        is_extracted_early: Whether the clips are extracted during curation. Otherwise the time for decoding them again
+            is added.
     """
     target = clips.target
 
@@ -54,7 +55,7 @@ def add_export_work(
         "face" in target.parts
     )
     gigapixels = num_clips * clip_frames * pixels_per_frame / 1e9
-    cost_per_exported_s = _SKELETON_S * has_skeleton(target) + work.decoding_s * (not is_precut)
+    cost_per_exported_s = _SKELETON_S * has_skeleton(target) + work.decoding_s * (not is_extracted_early)
     export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
 
     if target.face_crop:  # The source is read a second time, to find the face.
@@ -71,4 +72,6 @@ def add_export_work(
     export_bytes = gigapixels * costs.export_bytes + num_clips * clip_frames * sum(
         _FRAME_BYTES[part] for part in landmark_parts
     )
-    return replace(work, export_s=export_s, export_bytes=export_bytes, clips=num_clips, is_precut=is_precut)
+    return replace(
+        work, export_s=export_s, export_bytes=export_bytes, clips=num_clips, is_extracted_early=is_extracted_early
+    )

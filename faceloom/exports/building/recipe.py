@@ -142,9 +142,9 @@ class TrainerRecipe:
 
     def list_models(self) -> list[str]:
         """Return the names of the pinned weight files that the export loads, besides those of curation."""
-        from faceloom.exports.clips.cutter import list_cutter_models  # imports the video decoders
+        from faceloom.exports.clips.extractor import list_extractor_models  # imports the video decoders
 
-        return [*list_cutter_models(self.target, None)]
+        return [*list_extractor_models(self.target, None)]
 
     def format_arguments(self, build: Path) -> list[str]:
         """Return the words that pass the trainer and its options to a rebuild.

@@ -14,7 +14,7 @@ from faceloom.builder.overview.tables import ReviewOverview
 from faceloom.exports.outcomes import SCHEMA, fragment_path, read_outcome_fragments
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.updates.differences import NOT_CHOSEN
-from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.exports.updates.retrimmed import find_exported_twins
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.left_out import LEFT_OUT_REASONS
 from faceloom.shards.decisions.sample_places import iter_sample_spans
@@ -51,7 +51,7 @@ def _list_file_versions(folder: Path) -> dict[str, str]:
 def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.Table:
     """Return a table with one row per stored sample that says what the export did with it.
 
-    When a reviewer cuts a new sample from a manifest entry, the entry's other samples get new ids. The export may still
+    When a reviewer trims a new sample from a manifest entry, the entry's other samples get new ids. The export may still
     have such a sample under its old id, which is called its *twin*.
 
     Args:
@@ -87,7 +87,7 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
     message_text = message.fill_null("")
     is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
     # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has
-    # merely not been cut yet.
+    # merely not been extracted yet.
     is_unchosen = chooses & np.asarray(outcome_indices.is_null()) & np.isin(samples["part"], list(outcomes_by_block))
     unfit_reason = pc.if_else(is_unchosen, NOT_CHOSEN, null_where(is_fit, message))
     return pa.table({"listed": is_exported, "unfit": unfit_reason, "twin": twin})

@@ -1,9 +1,9 @@
 """The step of a build that exports clips for the trainer of ``--for``, or updates the export of an earlier run.
 
-To *cut* a clip is to encode it from its source video, which needs a Ray cluster. A *precut* is a clip that was already
-cut during curation, while its frames were in memory. The export has the same blocks as the dataset. A *recut* is a
-change that a reviewer made to where a sample lies; it gives new ids to the neighbouring samples, too. A *twin* is such
-a sample that the export still has under its old id.
+To *extract* a clip is to encode it from its source video, which needs a Ray cluster. An *early clip* is a clip that was
+already extracted during curation, while its frames were in memory. The export has the same blocks as the dataset. A
+*retrim* is a change that a reviewer made to where a sample lies; it gives new ids to the neighbouring samples, too. A
+*twin* is such a sample that the export still has under its old id.
 
 The ``dataset`` in the export's record is the checksum of the dataset as the export knows it. That checksum changes when
 the dataset grows or loses footage, but not when a caption or a drop is stored. Each block of the export has a table of
@@ -26,7 +26,7 @@ from faceloom.builder.setup import BuildSetup
 from faceloom.errors import UserError
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.precuts import remove_leftover_precuts
+from faceloom.exports.clips.early_clips import remove_leftover_early_clips
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.job import EXPORT_JOB_NAME
 from faceloom.exports.options import ExportOptions
@@ -34,7 +34,7 @@ from faceloom.exports.outcomes import committed_blocks, exported_clips, read_out
 from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare
 from faceloom.exports.record import read_record
 from faceloom.exports.refusal_cleanup import remove_export_on_refusal
-from faceloom.exports.runner import ExportRunner, describe_export, finish_without_cutting
+from faceloom.exports.runner import ExportRunner, describe_export, finish_without_extracting
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
 from faceloom.exports.targets.frames import format_frames_option
@@ -70,7 +70,7 @@ def run_export_step(
     if request.repair:
         setup.print_lines(_repair_existing_export(request.dataset))
     if request.target is None:
-        remove_leftover_precuts(request.dataset)
+        remove_leftover_early_clips(request.dataset)
         lines = sync_existing_export(request.dataset, request.address, selects_people=bool(request.person))
         return ExportSummary(None, [*lines, *_describe_lag(request)])
     assert options is not None
@@ -78,13 +78,13 @@ def run_export_step(
     # If a new export is refused before it has stored a clip, it is removed again.
     with remove_export_on_refusal(request.dataset, request.export):
         plan = prepare(request.dataset, request.export, request.target, options)
-        if not finish_without_cutting(plan):
+        if not finish_without_extracting(plan):
             checksums = _load_checksums(setup)
-            if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
+            if num_copied := _extract_clips(plan, request.address, setup.console, checksums):
                 setup.print_lines(
                     [f"copied {pluralize(num_copied, 'exported clip')} from {request.reused_build_names}"]
                 )
-    remove_leftover_precuts(request.dataset)  # These belong to clips that the export left out.
+    remove_leftover_early_clips(request.dataset)  # These belong to clips that the export left out.
 
     outcome_counts = Counter[str]()
 
@@ -114,7 +114,7 @@ def _repair_existing_export(dataset: Path) -> list[str]:
     return [f"checked the files of {export_folder}: {status}", *changes.iter_notes(record.target)]
 
 
-def _cut_clips(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
+def _extract_clips(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
     """Run an export plan, and return how many clips could be copied from an earlier build."""
     resources = connect(address, describe_export(plan))
     log_path = logs.default_file(plan.out, "export")
@@ -143,18 +143,18 @@ def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
     )
 
 
-def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
-    """Return whether a reviewer's cuts were applied to the dataset since it had ``checksum``.
+def _was_retrimmed(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
+    """Return whether a reviewer's trims were applied to the dataset since it had ``checksum``.
 
-    If so, an update of the export that cuts nothing would lose the neighbours of those samples.
+    If so, an update of the export that extracts nothing would lose the neighbours of those samples.
     """
     # `grown_from` maps an earlier checksum to the number of blocks that the dataset had then. For a checksum that it
     # does not list, the range is empty.
     later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
 
-    # A recut entry gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
-    # from 1. The blocks are read only if the dataset has any recut rows (`recut_blocks`).
-    return bool(ReplacedRows(dataset, record).recut_blocks) and any(
+    # A retrimmed entry gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
+    # from 1. The blocks are read only if the dataset has any retrimmed rows (`retrimmed_blocks`).
+    return bool(ReplacedRows(dataset, record).retrimmed_blocks) and any(
         record.revisions[revision_number - 1].recut
         for _, rows in LedgerTable(dataset, later_blocks).iter_blocks(["revision"])
         if "revision" in rows.column_names
@@ -165,8 +165,8 @@ def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
 def sync_existing_export(dataset: Path, address: str | None, *, selects_people: bool = False) -> list[str]:
     """Update the export of an earlier run during a build without ``--for``, and return the lines to print.
 
-    Added footage alone does not cause any clip to be cut. Clips are cut only if the dataset has review decisions or
-    people are selected, and the export either covers the whole dataset or would lose clips to a recut.
+    Added footage alone does not cause any clip to be extracted. Clips are extracted only if the dataset has review
+    decisions or people are selected, and the export either covers the whole dataset or would lose clips to a retrim.
 
     Args:
         selects_people: Whether the build has ``--person``, so that the export must lose everybody else.
@@ -179,12 +179,12 @@ def sync_existing_export(dataset: Path, address: str | None, *, selects_people: 
         export_record.dataset == dataset_record.checksum
         and len(committed_blocks(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
     )
-    may_cut = has_all_blocks or _was_recut(dataset, dataset_record, export_record.dataset)
+    may_extract = has_all_blocks or _was_retrimmed(dataset, dataset_record, export_record.dataset)
 
-    # The first branch resumes the export with its saved options. That cannot cut for a paired target, because the pairs
-    # are not saved. The second branch cuts nothing: the scope "review" applies takedowns, dropped samples and changed
+    # The first branch resumes the export with its saved options. That cannot extract for a paired target, because the pairs
+    # are not saved. The second branch extracts nothing: the scope "review" applies takedowns, dropped samples and changed
     # captions, and "all" also changes to the near-duplicates and the choice of people.
-    if may_cut and (selects_people or (dataset / DECISIONS_NAME).exists()) and not export_record.target.paired:
+    if may_extract and (selects_people or (dataset / DECISIONS_NAME).exists()) and not export_record.target.paired:
         summary, *notes = finish_export(plan_resumed_export(dataset, export), address, unchanged="")
     else:
         with Lease(lease_path(export), "export"):
@@ -195,7 +195,7 @@ def sync_existing_export(dataset: Path, address: str | None, *, selects_people: 
 
 
 def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
-    """Carry out an export plan. A cluster is started or joined if a clip must be cut.
+    """Carry out an export plan. A cluster is started or joined if a clip must be extracted.
 
     Within :func:`allow_cluster`, rewriting the tars of a packed export may use a cluster, too.
 
@@ -207,11 +207,11 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     """
     # Compare the exported clips before and after, to report how many were added and removed.
     ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_blocks(plan.out, plan.num_blocks)))
-    must_cut = not finish_without_cutting(plan)
-    if must_cut:
-        _cut_as_recorded(plan, address)
+    must_extract = not finish_without_extracting(plan)
+    if must_extract:
+        _extract_as_recorded(plan, address)
     ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.num_blocks)))
-    tables = read_outcomes(plan.out, plan.num_blocks) if must_cut else ()
+    tables = read_outcomes(plan.out, plan.num_blocks) if must_extract else ()
     failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
 
     # `plan.changes` holds what planning has already changed in the export. If the export ends up with neither clips nor
@@ -225,8 +225,8 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     ]
 
 
-def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
-    """Cut the missing clips of a plan that was made from the export's saved options, without showing progress.
+def _extract_as_recorded(plan: ExportPlan, address: str | None) -> None:
+    """Extract the missing clips of a plan that was made from the export's saved options, without showing progress.
 
     Raises:
         UserError: If the trainer needs pairs, because the export does not save where they are.
@@ -248,7 +248,7 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
         and (build_export == plan.out or (not is_remote(build_export) and build_export.samefile(plan.out)))
         and bool(list_analysed_blocks(plan.dataset))
     )
-    _cut_clips(
+    _extract_clips(
         plan,
         address,
         Console(quiet=True, force_terminal=False),

@@ -82,7 +82,7 @@ def measure_repeat_fraction(path: Path, num_frames: int, fps: float) -> float:
 
 
 def estimate_repeat_fraction(shown: np.ndarray, meta: Mapping[str, Any], fps: int) -> float:
-    """Estimate the fraction of repeated frames in a clip before it is cut.
+    """Estimate the fraction of repeated frames in a clip before it is extracted.
 
     It is the larger of two fractions: that of source frames that are used twice, and that of the repeats that curation
     found in the source.

@@ -1,4 +1,4 @@
-"""Cut the frames of a clip whose crop follows the face, as lip-sync models need.
+"""Extract the frames of a clip whose crop follows the face, as lip-sync models need.
 
 The source is read twice, so that no frames are kept in memory: first to find the landmarks, and then to warp each frame.
 A *transform* is an affine matrix from the source frame to the exported frame, in px with (0, 0) at the top left corner
@@ -16,7 +16,7 @@ from faceloom.curation.crop.planes import Picture
 from faceloom.curation.crop.window import CropWindow
 from faceloom.exports.clips.landmarks import FACE_LOST_REASON, ClipFaceTracker
 from faceloom.exports.clips.stabiliser import LandmarkSteadier
-from faceloom.exports.clips.takes import ClipCutSpec
+from faceloom.exports.clips.takes import ClipSpec
 from faceloom.exports.targets.face_crop import transform_points
 from faceloom.exports.timeline import UnfitError
 from faceloom.record_types import Size
@@ -38,14 +38,14 @@ _CHROMA_CENTRES = np.array([[2, 0, 0.5], [0, 2, 1], [0, 0, 1]])
 """Maps the index of a left-sited 4:2:0 chroma sample to its position."""
 
 
-def track_face(spec: ClipCutSpec, fps: int, *, interpolate: bool) -> tuple[np.ndarray, np.ndarray]:
+def track_face(spec: ClipSpec, fps: int, *, interpolate: bool) -> tuple[np.ndarray, np.ndarray]:
     """Return the landmarks of the clip's person as measured, and without jitter. Each is ``[T, 478, 2]`` in source px.
 
     Args:
         interpolate: Whether the clip's frames are interpolated.
 
     Raises:
-        UnfitError: If the face is lost for too long, even in a clip that a reviewer has cut.
+        UnfitError: If the face is lost for too long, even in a clip that a reviewer has trimmed.
     """
     stored = spec.crop
     margin = _TRACKED_MARGIN * stored.h
@@ -67,7 +67,7 @@ def track_face(spec: ClipCutSpec, fps: int, *, interpolate: bool) -> tuple[np.nd
     return points * scale + corner, steadier.steady(points) * scale + corner
 
 
-def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, interpolate: bool) -> Iterator[Picture]:
+def read_warped_frames(spec: ClipSpec, transforms: np.ndarray, fps: int, *, interpolate: bool) -> Iterator[Picture]:
     """Yield the clip's frames, each warped with its entry of ``transforms[T, 2, 3]``."""
     size = spec.crop.size
     transforms = np.concatenate([transforms, np.tile([[0, 0, 1]], (len(transforms), 1, 1))], axis=1)
@@ -80,7 +80,7 @@ def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, i
         yield _warp_picture(picture, transform @ from_window, size)
 
 
-def _find_covered_window(spec: ClipCutSpec, transforms: np.ndarray) -> CropWindow:
+def _find_covered_window(spec: ClipSpec, transforms: np.ndarray) -> CropWindow:
     """Return the part of the source that any exported frame shows, with the size at which to read it."""
     width, height = spec.crop.size
     corners = np.array([[(0, 0), (width, 0), (0, height), (width, height)]])
@@ -89,7 +89,7 @@ def _find_covered_window(spec: ClipCutSpec, transforms: np.ndarray) -> CropWindo
     return _make_window(spec, covered, min(1.0, _MAX_WARP_SHRINK * scale))
 
 
-def _make_window(spec: ClipCutSpec, points: np.ndarray, scale: float) -> CropWindow:
+def _make_window(spec: ClipSpec, points: np.ndarray, scale: float) -> CropWindow:
     """Return a window around ``points[N, 2]`` that is read at this scale, and has even sides.
 
     It stays within the frame, and in a split screen within the person's panel.

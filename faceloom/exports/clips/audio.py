@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.exports.clips.takes import ClipCutSpec
+from faceloom.exports.clips.takes import ClipSpec
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import UnfitError
 from faceloom.storage.whole_files import replacement
@@ -21,13 +21,13 @@ from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 
 
-def read_audio_track(spec: ClipCutSpec, target: Target) -> NDArray[np.float32] | None:
+def read_audio_track(spec: ClipSpec, target: Target) -> NDArray[np.float32] | None:
     """Return the audio to embed in a clip's video, ``[channels, N]``, or None if the video gets no audio."""
     return None if target.track is None else _read_sound(spec, target, 0, *target.track)
 
 
 def _read_sound(
-    spec: ClipCutSpec, target: Target, delay: int, sample_rate: int, channels: int
+    spec: ClipSpec, target: Target, delay: int, sample_rate: int, channels: int
 ) -> NDArray[np.float32] | None:
     """Read a clip's audio as ``[channels, N]``, exactly as long as the video.
 
@@ -60,7 +60,7 @@ def _read_sound(
     return np.broadcast_to(sound, (channels, sound.shape[1]))
 
 
-def write_sound(path: Path, spec: ClipCutSpec, target: Target) -> None:
+def write_sound(path: Path, spec: ClipSpec, target: Target) -> None:
     """Write a clip's audio as a mono WAV file at 16 kHz, if there is any."""
     if (sound := _read_sound(spec, target, target.delay, SOUND_RATE, 1)) is not None:
         write_wav(path, sound, SOUND_RATE)

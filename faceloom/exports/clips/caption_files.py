@@ -19,9 +19,9 @@ def judge_voices(kept_sample: KeptSample, meta: dict[str, Any]) -> KeptSample:
     Only the metadata of a longer span around a sample has the entry ``other_voice``; see :func:`long_enough`.
 
     Raises:
-        UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.
+        UnfitError: If there is another voice although the clip must have only one, unless a reviewer has trimmed the clip.
     """
-    if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.cut_id:
+    if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.trim_id:
         raise UnfitError(other_voice_reason)
     return replace(kept_sample, transcript=None) if other_voice_reason else kept_sample
 

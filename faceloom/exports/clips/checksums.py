@@ -1,5 +1,5 @@
 """Store the cache keys and checksums of the files in a build's export, so that a later build can copy them instead of
-cutting again.
+extracting them again.
 
 There is one table per block. Its column ``clip`` is the hash of a clip's id, ``key`` its cache key, and ``part`` a kind
 of file (not a block). The table is stored with the dataset's *analysis*, the intermediate results of curation, so that
@@ -26,7 +26,7 @@ import pyarrow.parquet as pq
 from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.errors import UserError
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.outcomes import is_set_aside, open_fragments
 from faceloom.exports.record import read_record
 from faceloom.exports.storage import read_bytes_if_exists
@@ -72,30 +72,37 @@ class ExportChecksums:
         """Delete the temporary files that a killed export has left in the folder of the checksum tables."""
         remove_temporaries(table_path(self.dataset, EXPORT_TABLE, 0).parent)
 
-    def write(self, block: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
-        """Store the checksums of one block's newly cut clips. Do nothing if the block has no stored analysis.
+    def write(self, block: int, extractions: Sequence[Extraction], listed: Sequence[str] = ()) -> None:
+        """Store the checksums of one block's newly extracted clips. Do nothing if the block has no stored analysis.
 
         Args:
-            cuts: The results of cutting. ``checksums`` holds a clip's cache key and the checksum of each kind of file.
-                Clips without it get no rows.
-            listed: The clips in the block's existing fragment. Those that are not in ``cuts`` keep their stored
+            extractions: The results of extraction. ``checksums`` holds a clip's cache key and the checksum of each kind
+                of file. Clips without it get no rows.
+            listed: The clips in the block's existing fragment. Those that are not in ``extractions`` keep their stored
                 checksums.
         """
         if read_bytes_if_exists(record_path(self.dataset, block)) is None:
             return
         rows = [
-            {"clip": hash_inputs(cut.clip.clip_id), "key": cut.checksums.key, "part": name, "sha256": sha256}
-            for cut in cuts
-            if cut.checksums is not None
-            for name, sha256 in sorted(cut.checksums.sha256.items())
+            {
+                "clip": hash_inputs(extraction.clip.clip_id),
+                "key": extraction.checksums.key,
+                "part": name,
+                "sha256": sha256,
+            }
+            for extraction in extractions
+            if extraction.checksums is not None
+            for name, sha256 in sorted(extraction.checksums.sha256.items())
         ]
         path = table_path(self.dataset, EXPORT_TABLE, block)
-        cut_ids = [cut.clip.clip_id for cut in cuts]
-        if other_clip_hashes := set(map(hash_inputs, set(listed) - set(cut_ids))):
+        extracted_ids = [extraction.clip.clip_id for extraction in extractions]
+        if other_clip_hashes := set(map(hash_inputs, set(listed) - set(extracted_ids))):
             with suppress(*_READ_ERRORS):
                 rows += [row for row in _read_checksum_rows(self.dataset, block) if row["clip"] in other_clip_hashes]
-            # Sort the rows, so that the file does not depend on which clips had to wait to be cut from their source.
-            order = {hash_inputs(clip_id): index for index, clip_id in enumerate(dict.fromkeys([*listed, *cut_ids]))}
+            # Sort the rows, so that the file does not depend on which clips had to wait to be extracted from their source.
+            order = {
+                hash_inputs(clip_id): index for index, clip_id in enumerate(dict.fromkeys([*listed, *extracted_ids]))
+            }
             rows.sort(key=lambda row: order[row["clip"]])
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 

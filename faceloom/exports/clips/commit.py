@@ -1,7 +1,7 @@
 """Commit one block of an export, on any node of the cluster.
 
 If the export records the checksums of its clips' files, they are stored too. A later build uses them to copy the files
-instead of cutting again.
+instead of extracting them again.
 """
 
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from faceloom.exports.clip_files import remove_stale_attempt_files, remove_superseded_files
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.clips.takes import Cut
+from faceloom.exports.clips.takes import Extraction
 from faceloom.exports.outcomes import find_fragment, write_fragment
 from faceloom.exports.record import ExportRecord
 from faceloom.storage.transfers import StorageConfig, attempts
@@ -41,7 +41,7 @@ class ExportBlockCommitter:
     dataset: Path | None
     storage: StorageConfig
 
-    def commit(self, block: int, cuts: Sequence[Cut]) -> BlockCommitResult:
+    def commit(self, block: int, extractions: Sequence[Extraction]) -> BlockCommitResult:
         """Write a block's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
         this.
         """
@@ -52,19 +52,19 @@ class ExportBlockCommitter:
         with attempts(self.storage):
             if self.dataset is not None:
                 ExportChecksums.load(self.dataset).write(
-                    block, cuts, find_fragment(self.out, block)["clip_id"].to_pylist()
+                    block, extractions, find_fragment(self.out, block)["clip_id"].to_pylist()
                 )
 
             # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
             # voices that clips no longer have.
-            remove_stale_attempt_files(self.out, target, cuts)
+            remove_stale_attempt_files(self.out, target, extractions)
 
             # The flags add columns to the fragment: each clip's size, its length, the origins of its reference image
             # and voice, the words that its prompt quotes, and whether the person is silent.
             write_fragment(
                 self.out,
                 block,
-                cuts,
+                extractions,
                 with_sizes=record.crops is not None,
                 with_lengths=bool(record.shorter),
                 with_origins=record.references,
@@ -74,5 +74,5 @@ class ExportBlockCommitter:
 
             # A clip that was once left out may have old files in a separate folder. They can go once its new row is
             # stored.
-            remove_superseded_files(self.out, target, cuts)
-        return BlockCommitResult(sum(cut.checksums.copied for cut in cuts if cut.checksums))
+            remove_superseded_files(self.out, target, extractions)
+        return BlockCommitResult(sum(extraction.checksums.copied for extraction in extractions if extraction.checksums))

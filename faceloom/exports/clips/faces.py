@@ -55,7 +55,7 @@ def _interpolate_boxes(boxes: Boxes, times_s: Boxes, query_times_s: Boxes) -> Bo
     return np.stack([np.interp(query_times_s, times_s, coordinate) for coordinate in boxes.T], axis=1)
 
 
-def cut_face(frame: NDArray[np.uint8], box: Boxes) -> NDArray[np.uint8]:
+def crop_face(frame: NDArray[np.uint8], box: Boxes) -> NDArray[np.uint8]:
     """Crop an RGB frame ``[H, W, 3]`` to the part of ``box`` that lies inside it, and stretch that to ``[512, 512, 3]``."""
     height, width = frame.shape[:2]
     x0, y0, x1, y1 = np.round(box).astype(int)

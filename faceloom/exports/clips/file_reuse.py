@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from faceloom import revisions
 from faceloom.curation.analysis.store.cache import hash_inputs
-from faceloom.curation.cutting.videos import ENCODER_VERSIONS
+from faceloom.curation.extraction.videos import ENCODER_VERSIONS
 from faceloom.exports.tars.tars import read_packed_part
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import read_bytes, write_atomic

@@ -1,6 +1,6 @@
 """Measure the face landmarks of an exported clip's person in every frame, and write them as arrays or as control videos.
 
-A clip is cut from the same footage as a sample of the dataset, but it may be longer and have another frame rate.
+A clip is extracted from the same footage as a sample of the dataset, but it may be longer and have another frame rate.
 
 The landmarks always come from MediaPipe. SMIRK's lack the outline of the face, and a sample stores SMIRK's parameters
 only at its own frame rate.
@@ -17,7 +17,7 @@ from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.crop.planes import Picture
 from faceloom.exports.clips.faces import compute_mesh_boxes
-from faceloom.exports.clips.takes import ClipCutSpec
+from faceloom.exports.clips.takes import ClipSpec
 from faceloom.exports.targets.target import ClipPart
 from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.control import draw_control
@@ -39,7 +39,7 @@ MAX_GAP_S = 0.25
 FACE_LOST_REASON = f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks"
 
 
-@cache  # A build's face worker creates a new cutter for each clip.
+@cache  # A build's face worker creates a new extractor for each clip.
 def _load_models(blendshapes: bool) -> tuple[Landmarker, CanonicalFace]:
     """Load the landmark model, with or without blendshapes, and the canonical face geometry. Each process does this
     once per variant.
@@ -57,11 +57,11 @@ class ClipFaceTracker:
     Args:
         take: The frames and the crop of the clip. ``frame_indices`` has the source frame of each output frame, and
             ``probed.pts_s`` the times of all source frames. ``landmarks`` and ``landmarks_s`` are the sample's
-            landmarks and their times. ``kept.cut_id`` is set if a reviewer has cut the clip by hand.
+            landmarks and their times. ``kept.trim_id`` is set if a reviewer has trimmed the clip by hand.
         in_full: Also compute the blendshapes and the head pose.
     """
 
-    def __init__(self, take: ClipCutSpec, fps: int, *, in_full: bool) -> None:
+    def __init__(self, take: ClipSpec, fps: int, *, in_full: bool) -> None:
         self._take = take
         self._fps = fps
         self._in_full = in_full
@@ -121,7 +121,7 @@ class ClipFaceTracker:
         """Return the clip's landmarks, with short gaps filled by interpolation.
 
         Raises:
-            UnfitError: If there is a longer gap, or no face at all. If a reviewer cut the clip by hand, the missing
+            UnfitError: If there is a longer gap, or no face at all. If a reviewer trimmed the clip by hand, the missing
                 landmarks stay NaN instead.
         """
         num_frames = self._take.frames
@@ -136,7 +136,7 @@ class ClipFaceTracker:
             has_face[index] = True
 
         longest_gap = max((stop - start for start, stop in find_runs(~has_face)), default=0)
-        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut_id:
+        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.trim_id:
             raise UnfitError(FACE_LOST_REASON)
 
         self._lip_corrector.correct(points, blendshapes)

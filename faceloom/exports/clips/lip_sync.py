@@ -1,6 +1,6 @@
 """Correct the lip sync of exported clips where curation has not done so, or not as exactly as the model needs.
 
-If curation has not measured the sync, it is measured while a clip is cut. A build compares lips and audio over up to 16
+If curation has not measured the sync, it is measured while a clip is extracted. A build compares lips and audio over up to 16
 s of a shot. Here, only the landmarks of the clip's sample, a few seconds, are known. So an offset is corrected only if
 it is clear.
 """
@@ -13,7 +13,7 @@ from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, li
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.sync import is_clear_offset
-from faceloom.exports.clips.takes import ClipCutSpec, KeptSample
+from faceloom.exports.clips.takes import ClipSpec, KeptSample
 from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import dequantise
@@ -64,7 +64,7 @@ def plan_sync(
     return [replace(clip, audio_delay_ms=delays_ms.get(clip.clip_id, 0)) for clip in clips]
 
 
-def find_audio_delay_ms(spec: ClipCutSpec, target: Target) -> int:
+def find_audio_delay_ms(spec: ClipSpec, target: Target) -> int:
     """Return the delay that puts a clip's audio in sync with the lips, or 0 to keep the audio as the dataset has it."""
     if not spec.kept.lacks_sync:
         return spec.kept.audio_delay_ms

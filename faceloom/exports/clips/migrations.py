@@ -31,7 +31,7 @@ def track_skeleton(
 
     Args:
         landmarks: The sample's quantised landmarks, which say where the person's face is.
-        meta: The metadata of the time span from which the clip was cut, which may be longer than the sample.
+        meta: The metadata of the time span from which the clip was extracted, which may be longer than the sample.
     """
     probed = probe(str(video))
     num_frames = len(probed.pts_s)

@@ -24,7 +24,7 @@ def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, b
         The contents by path within the export. None if a required file is missing, or if the model learns from video
         pairs.
     """
-    if target.paired:  # Cutting the pair's other video needs the times of the source's frames.
+    if target.paired:  # Extracting the pair's other video needs the times of the source's frames.
         return None
 
     # A clip's own files are all but its references. The caption file is written anew, so it is needed only for the

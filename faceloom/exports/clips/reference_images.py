@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.crop.window import render_window
-from faceloom.exports.clips.takes import REFERENCE_META, ClipCutSpec, KeptSample
+from faceloom.exports.clips.takes import REFERENCE_META, ClipSpec, KeptSample
 from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reference_origins import ReferenceOrigin
 from faceloom.exports.references.extractor import ReferenceExtractor
@@ -38,7 +38,7 @@ class ReferenceImageWriter:
         self._shapes = shapes
         self._extractor = extractor
 
-    def write(self, path: Path, spec: ClipCutSpec) -> ReferenceOrigin | None:
+    def write(self, path: Path, spec: ClipSpec) -> ReferenceOrigin | None:
         """Write a clip's reference image, and return its origin if the export records origins.
 
         The image comes from one of the clip's candidate samples if possible. Otherwise it is the dataset's stored
@@ -68,7 +68,7 @@ class ReferenceImageWriter:
         """Load the ``meta.json`` of the sample that provides a clip's ``reference.jpg``."""
         return decode_field("meta.json", kept_sample.read_field_bytes(self._root, REFERENCE_META))
 
-    def _read_reference_image(self, spec: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
+    def _read_reference_image(self, spec: ClipSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
         """Decode a reference image from a clip's source, and return it as RGB with its origin.
 
         It is the reference frame of the sample that provides the clip's ``reference.jpg`` (another sample of the same
@@ -95,7 +95,7 @@ class ReferenceImageWriter:
             reference_meta, frame_index
         )
 
-    def _find_open_eyes(self, spec: ClipCutSpec, sample_meta: dict[str, Any]) -> int:
+    def _find_open_eyes(self, spec: ClipSpec, sample_meta: dict[str, Any]) -> int:
         """Return the index of the source frame in which the eyes are widest open, among the sample's frames within the
         exported clip.
         """

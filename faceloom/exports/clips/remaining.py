@@ -1,4 +1,4 @@
-"""List the clips of one block that an export has yet to cut. This can run on any node."""
+"""List the clips of one block that an export has yet to extract. This can run on any node."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -78,7 +78,7 @@ class ExportBlockPlanner:
     def _read_clips(self, request: ExportBlockRequest) -> list[KeptSample]:
         """Read the requested clips of a block, and annotate them with what is known about their audio.
 
-        For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it
+        For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has trimmed it
         or it counts towards ``--silent-share``.
         """
         block = request.block
@@ -118,7 +118,7 @@ class ExportBlockPlanner:
         return [
             replace(
                 clip,
-                exclusion_reason=None if clip.cut_id or clip.silence else unfit_reasons.get(clip.clip_id),
+                exclusion_reason=None if clip.trim_id or clip.silence else unfit_reasons.get(clip.clip_id),
                 one_voice=needs_single_voice,
                 has_music=clip.clip_id in ids_with_music,
             )

@@ -29,7 +29,8 @@ def read_single_voice_transcripts(dataset: Path, block: int, clip_ids: Collectio
 def read_clip_speech(
     dataset: Path, block: int, target: Target, lengths: Lengths, frames_by_id: Mapping[str, int]
 ) -> dict[str, Transcript]:
-    """Return the transcript of each clip that has already been cut, trimmed to the clip's time span and keyed by its id.
+    """Return the transcript of each clip that has already been extracted, trimmed to the clip's time span and keyed by
+    its id.
 
     Clips without a transcript, or with another person's voice, are omitted.
 
@@ -51,8 +52,8 @@ def read_clip_speech(
                 "meta.json", read_field(tar_path(dataset, block), index.entry(clip_id, "meta.json"))
             )
 
-            # A clip that outlasts its sample was cut from a longer span around it, so take that span's metadata, as the
-            # cutter does. It has `other_voice` if somebody else is heard there.
+            # A clip that outlasts its sample was extracted from a longer span around it, so take that span's metadata, as the
+            # extractor does. It has `other_voice` if somebody else is heard there.
             meta = long_enough(sample_meta, target.fps, target.count_written_frames(lengths[-1]))
             if not meta.get("other_voice"):
                 start_s = get_audio_start_s(meta)

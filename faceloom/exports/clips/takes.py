@@ -1,5 +1,5 @@
 """The description of a clip that is to be exported: the sample that it comes from, the frames and crop that were
-chosen for it, and the result of cutting it.
+chosen for it, and the result of extracting it.
 """
 
 from collections.abc import Iterator, Mapping
@@ -34,13 +34,13 @@ REFERENCE_META = "reference.json"
 
 @dataclass(frozen=True)
 class KeptSample:
-    """A sample of the dataset, with everything that an export worker needs to cut its clip.
+    """A sample of the dataset, with everything that an export worker needs to extract its clip.
 
     Attributes:
         block: The block of the dataset that holds the sample.
         clip: The manifest entry (a video or a segment of one) from which the sample was made.
         clip_id: The sample's id.
-        caption: The caption in the export. Once the clip has been cut, this is its whole prompt.
+        caption: The caption in the export. Once the clip has been extracted, this is its whole prompt.
         transcript: The transcript of the person's speech, if there is one.
     """
 
@@ -56,7 +56,7 @@ class KeptSample:
     """The driving video, for a model that learns from pairs. It is None if the clip's source is in no pair."""
     transcript: Transcript | None = None
     exclusion_reason: str | None = None
-    """The reason why the clip is left out of the export, if that is known before it is cut."""
+    """The reason why the clip is left out of the export, if that is known before it is extracted."""
     one_voice: bool = False
     """Whether to leave the clip out if it extends beyond its sample, and another person's voice is heard there."""
     candidates: ClipReferenceCandidates | None = None
@@ -66,8 +66,8 @@ class KeptSample:
     curated_source: CuratedSource | None = None
     """The source as it was when it was curated, which allows a changed file to be detected."""
     has_music: bool = False
-    cut_id: str | None = None
-    """The id of the reviewer's decision, if a reviewer cut this clip by hand. No quality rule leaves such a clip out."""
+    trim_id: str | None = None
+    """The id of the reviewer's decision, if a reviewer trimmed this clip by hand. No quality rule leaves such a clip out."""
     state: ClipExportState = ClipExportState.UNFIT
     """The state that is recorded if the clip is left out."""
     silence: str | None = None
@@ -75,7 +75,7 @@ class KeptSample:
     set_aside_row: Mapping[str, Any] | None = None
     """The clip's row in the export's ``outcomes/``, if its files were exported earlier and then set aside."""
     lacks_sync: bool = False
-    """Whether the clip's lip sync must be measured when it is cut, because curation has not done so."""
+    """Whether the clip's lip sync must be measured when it is extracted, because curation has not done so."""
     audio_delay_ms: int = 0
     """If not 0, the delay of the audio relative to the source, in place of the one that curation has applied."""
 
@@ -89,8 +89,8 @@ class KeptSample:
 
 
 @dataclass(frozen=True)
-class ClipCutSpec:
-    """The source frames and the crop from which one clip is cut.
+class ClipSpec:
+    """The source frames and the crop from which one clip is extracted.
 
     Attributes:
         meta: The sample's metadata. If the clip needs a longer span than the sample, it has that span's times.
@@ -195,8 +195,8 @@ class ClipCutSpec:
 
 
 @dataclass(frozen=True)
-class Cut:
-    """The result of cutting one clip. Its files have been written, unless ``failure`` or ``exclusion_reason`` is set.
+class Extraction:
+    """The result of extracting one clip. Its files have been written, unless ``failure`` or ``exclusion_reason`` is set.
 
     Attributes:
         clip: The clip. If it was written, its caption is the complete prompt.

@@ -21,12 +21,12 @@ from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.exports.body.skeleton import draw_skeleton
 from faceloom.exports.checks.repeats import RepeatedFrameMonitor, describe_too_few_frames, measure_repeat_fraction
 from faceloom.exports.clips.aligned_frames import read_warped_frames, track_face
-from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
+from faceloom.exports.clips.faces import compute_mesh_boxes, crop_face, face_boxes
 from faceloom.exports.clips.file_reuse import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports.clips.stabiliser import STEADYING_REVISION
-from faceloom.exports.clips.takes import ClipCutSpec, KeptSample
+from faceloom.exports.clips.takes import ClipSpec, KeptSample
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths
@@ -73,7 +73,7 @@ class ClipVideoWriter:
         """The parts that are made from landmarks measured on the exported frames, such as control videos."""
 
     def list_options(self, lengths: Lengths) -> list[object]:
-        """Return the options on which the videos of clips with these lengths depend. A precut is named after them."""
+        """Return the options on which the videos of clips with these lengths depend. An early clip is named after them."""
         target = self._target
         encoder_settings = self._encoding.model_dump(mode="json")
         options: list[object] = [
@@ -89,7 +89,7 @@ class ClipVideoWriter:
         return [*options, self._interpolates_frames, self._max_repeated_share]
 
     def write(
-        self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None, sources: LastSourceCache
+        self, spec: ClipSpec, audio_track: NDArray[np.float32] | None, sources: LastSourceCache
     ) -> ClipFileChecksums | None:
         """Copy or encode a clip's videos, and return their checksums if the export records them.
 
@@ -114,16 +114,16 @@ class ClipVideoWriter:
         if self._max_repeated_share is not None and repeat_fraction > self._max_repeated_share:
             raise UnfitError(describe_too_few_frames(repeat_fraction, self._max_repeated_share, self._target.fps))
 
-    def _check_written_repeats(self, spec: ClipCutSpec, repeat_monitor: RepeatedFrameMonitor) -> None:
+    def _check_written_repeats(self, spec: ClipSpec, repeat_monitor: RepeatedFrameMonitor) -> None:
         """Measure the repeated frames of the written video as ``--check`` does, and raise :class:`UnfitError` if there
         are too many.
 
         The result can differ from curation's, because it covers the whole crop and not only the face, and only the
-        clip's own time. The check is skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer
+        clip's own time. The check is skipped for a clip that a reviewer has trimmed, or if the monitor has seen far fewer
         repeats than the limit.
         """
         max_fraction = self._max_repeated_share
-        if max_fraction is None or spec.kept.cut_id or repeat_monitor.is_far_below(max_fraction):
+        if max_fraction is None or spec.kept.trim_id or repeat_monitor.is_far_below(max_fraction):
             return
         self.check_repeat_fraction(
             measure_repeat_fraction(self.output_path("video", spec.kept), spec.frames, self._target.fps)
@@ -131,7 +131,7 @@ class ClipVideoWriter:
 
     def _copy_or_write_videos(
         self,
-        spec: ClipCutSpec,
+        spec: ClipSpec,
         audio_track: NDArray[np.float32] | None,
         sources: LastSourceCache,
         repeat_monitor: RepeatedFrameMonitor,
@@ -167,7 +167,7 @@ class ClipVideoWriter:
             **({"combing": probed.combing} if probed.combing else {}),
             **({"thickness": target.thickness} if target.thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
-            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut_id)]} if self.measured else {}),
+            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.trim_id)]} if self.measured else {}),
             **(get_lip_tags() if self.measured else {}),
             **(POSE_TAGS if "landmarks" in parts else {}),
         }
@@ -188,7 +188,7 @@ class ClipVideoWriter:
         )
 
     def _write_videos(
-        self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None, repeat_monitor: RepeatedFrameMonitor
+        self, spec: ClipSpec, audio_track: NDArray[np.float32] | None, repeat_monitor: RepeatedFrameMonitor
     ) -> None:
         """Encode a clip in one pass over its source, together with the face video, skeleton and landmarks if the model
         reads them.
@@ -235,7 +235,7 @@ class ClipVideoWriter:
                     pose_tracker.add(full_frame, mesh_boxes[index])
                 if face_writer is not None and full_frame is not None:
                     for _ in range(face_frame_counts[index]):
-                        face_writer.add(cut_face(full_frame, face_crop_boxes[index]))
+                        face_writer.add(crop_face(full_frame, face_crop_boxes[index]))
 
         if face_tracker is not None:
             landmark_record = face_tracker.finish()
@@ -251,7 +251,7 @@ class ClipVideoWriter:
 
     def _write_face_crop(
         self,
-        spec: ClipCutSpec,
+        spec: ClipSpec,
         face_crop: FaceCrop,
         audio_track: NDArray[np.float32] | None,
         repeat_monitor: RepeatedFrameMonitor,

@@ -3,7 +3,7 @@
 Each clip gets a short list of candidates that show the same person. Samples from other videos come first, and then
 those from other shots of the same video. A voice may also come from the same shot.
 
-The choice depends only on the dataset and the export's options, and not on what has been cut so far. Its cost per clip
+The choice depends only on the dataset and the export's options, and not on what has been extracted so far. Its cost per clip
 does not grow with the number of samples that the person has.
 
 A *source* is one file, while a *video* also includes the other files with the same footage. Each sample has a number
@@ -159,7 +159,7 @@ class ReferenceChooser:
         video = group_ids.video[row]
         shot = group_ids.shot[row]
 
-        # An image from the clip's own shot is no candidate, because the cutter falls back to that by itself.
+        # An image from the clip's own shot is no candidate, because the extractor falls back to that by itself.
         images = [
             drawn_row
             for drawn_row in self._image_pool.draw(sample_id, person, video, shot)

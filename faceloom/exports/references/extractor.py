@@ -62,7 +62,7 @@ _FACE_MARGIN = 0.2
 face's size.
 """
 _FADE_S = 0.01
-"""The duration of the fade at both ends of a voice. Without it, audio that is cut within a word would click."""
+"""The duration of the fade at both ends of a voice. Without it, audio that starts or ends within a word would click."""
 _UNREADABLE_SOURCE_ERRORS = FetchError, NotAFileError, TooLargeError
 """The errors after which a source is not tried again."""
 _CANDIDATE_ERRORS = VideoError, FetchError, OSError, UnfitError, DamageError, av.FFmpegError

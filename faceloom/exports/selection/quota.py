@@ -2,7 +2,7 @@
 selection stable.
 
 The same options would select other clips once footage is added or taken down, or once copies (near-duplicates) are
-found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. Later runs follow these rules:
+found. So the selection is stored in ``chosen.parquet`` before the first clip is extracted. Later runs follow these rules:
 
 - A selected clip stays selected. Apart from the cases below, only blocks that are new to the export can add clips.
 - The samples that were *unwanted* at the time, such as those of other people, are stored too. If selected clips become
@@ -12,7 +12,7 @@ found. So the selection is stored in ``chosen.parquet`` before the first clip is
   start a fresh selection, since the reviewer has seen the clips as they are.
 - A clip that was dropped before the selection may take any remaining room once it is restored. So may a clip that comes
   to match ``--where``.
-- A clip that a reviewer has cut by hand is selected regardless of the limits.
+- A clip that a reviewer has trimmed by hand is selected regardless of the limits.
 """
 
 from collections.abc import Collection, Sequence
@@ -32,9 +32,9 @@ from faceloom.exports.states import UNCHOSEN_MESSAGE
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import find_recut_sample_ids, read_cut_samples
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.decisions.trims import find_retrimmed_sample_ids, read_trimmed_samples
 from faceloom.shards.query.composition import describe_selection
 from faceloom.shards.query.quota import choose_samples
 from faceloom.shards.query.selection import SampleQuota
@@ -112,7 +112,7 @@ def select_export_clips(
         where: The SQL condition of ``--where``, if any.
         seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
             into its sample.
-        committed_blocks: The blocks that have already been cut.
+        committed_blocks: The blocks that have already been extracted.
 
     Raises:
         UserError: If ``where`` is invalid, or matches nothing while no block is committed; if the dataset has no
@@ -130,7 +130,7 @@ def select_export_clips(
 
     # Find what is unwanted now. ``left_out`` lists the samples that exports omit. Those that are dropped, replaced by a
     # newer version or of an unchosen person are *always* left out, whereas a worse copy is left out only while better
-    # samples stand in for it. A drop does not change whether a sample counts as unwanted. If a reviewer's cut has
+    # samples stand in for it. A drop does not change whether a sample counts as unwanted. If a reviewer's trim has
     # replaced a selected sample, its successor inherits the selection.
     left_out = table.read_left_out()
     is_dropped = traits.mask_samples(table.sources.dropped["clip_id"])
@@ -149,8 +149,8 @@ def select_export_clips(
         in_new_block = traits.mask_samples(pa.chunked_array(ids_by_block[earlier.num_blocks :], pa.string()))
         is_candidate &= in_new_block | earlier.was_dropped
     stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
-    is_cut_by_hand = traits.mask_samples(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
-    stays_chosen |= is_available & is_cut_by_hand
+    is_trimmed_by_hand = traits.mask_samples(read_trimmed_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
+    stays_chosen |= is_available & is_trimmed_by_hand
     # A worse copy of other footage would use up some of the quota.
     is_candidate &= ~traits.mask_samples(left_out["clip_id"])
 
@@ -165,7 +165,7 @@ def select_export_clips(
     chosen_ids = frozenset(traits.clip_id.filter(is_taken).to_pylist())
     blocks = tuple(chosen_ids.intersection(block_ids.to_pylist()) for block_ids in ids_by_block)
 
-    # If clips were already cut but no selection is stored, as after the file was deleted, the new one must agree with
+    # If clips were already extracted but no selection is stored, as after the file was deleted, the new one must agree with
     # them.
     if not earlier.num_blocks and any(
         previous_ids != blocks[block] for block, previous_ids in read_previous_choice(out, committed_blocks).items()
@@ -220,8 +220,8 @@ def _read_earlier_choice(out: Path, traits: SampleTraits) -> _EarlierChoice:
 
 
 def _mask_successors(dataset: Path, traits: SampleTraits, samples: Flags) -> Flags:
-    """Return a mask of the samples that have replaced those in the mask ``samples`` because of a reviewer's cut."""
-    successor_ids = find_recut_sample_ids(dataset, traits.clip_id.filter(samples).to_pylist())
+    """Return a mask of the samples that have replaced those in the mask ``samples`` because of a reviewer's trim."""
+    successor_ids = find_retrimmed_sample_ids(dataset, traits.clip_id.filter(samples).to_pylist())
     return traits.mask_samples(pa.array(successor_ids, pa.string()))
 
 

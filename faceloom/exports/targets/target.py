@@ -63,7 +63,7 @@ VIDEO_CAPTION_COLUMNS: Mapping[str, ClipPart] = {"video": "video", "caption": "c
 """The columns of a model that needs only a video and a caption."""
 
 ASIDE = "dropped"
-"""The subfolder of an export for clips that were *set aside*: left out after they were cut, but kept so that they can
+"""The subfolder of an export for clips that were *set aside*: left out after they were extracted, but kept so that they can
 be restored. Trainers do not see it, because they read lists or the video folder.
 """
 _BORROWED_PARTS: frozenset[ClipPart] = frozenset({"reference", "voice", "driver"})

@@ -32,7 +32,8 @@ MOVED_STATE = "moved"
 class ShardSlot:
     """A clip's place in a shard, and the texts that its sample should have.
 
-    The slot is kept while the clip is set aside or waits to be cut, so that undoing the change gives the same tar again.
+    The slot is kept while the clip is set aside or waits to be extracted, so that undoing the change gives the same tar
+    again.
 
     Attributes:
         shard: The shard's name, without an extension.

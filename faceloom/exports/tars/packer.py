@@ -30,8 +30,8 @@ from faceloom.exports.tars.volumes import ShardVolume, commit_volume, plan_volum
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.catalogue.parallel_map import map_large_blocks
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.decisions.trims import find_renamed_samples
 from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShardList, find_clip_shards
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.storage.remote_files import list_entries
@@ -58,9 +58,9 @@ class ClipShardPacker:
         out: The export's folder.
         record: The export's options. Its ``licences`` says whether samples carry their licence.
         num_blocks: The number of blocks in the dataset.
-        admit: Whether clips that never had a shard get one. Pass True only when all clips have been cut, so that an
-            interruption cannot change how they are packed. A run without it is still needed before cutting, because a
-            clip that is to be cut again must first leave its tar.
+        admit: Whether clips that never had a shard get one. Pass True only when all clips have been extracted, so that an
+            interruption cannot change how they are packed. A run without it is still needed before extraction, because a
+            clip that is to be extracted again must first leave its tar.
     """
 
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, num_blocks: int, *, admit: bool) -> None:
@@ -78,7 +78,7 @@ class ClipShardPacker:
         """Rewrite the outdated shards, their tables, the README and ``shards.json``.
 
         Returns:
-            The number of clips that turned out to be lost or damaged. They now wait to be cut again.
+            The number of clips that turned out to be lost or damaged. They now wait to be extracted again.
         """
         # A clip that changes sides must have left its old set before the other admits it.
         rounds = (False, True) if self._admit and len(self._sets) > 1 else (self._admit,)
@@ -197,7 +197,7 @@ class _SetPacker:
             listed_shards |= {name: shard} if shard else {}
             if (
                 lost_clip_ids
-            ):  # Once they are cut again, the outcomes will have the same hash as now, so do not store it.
+            ):  # Once they are extracted again, the outcomes will have the same hash as now, so do not store it.
                 packed_hashes.pop(str(parse_volume_number(name)), None)
         if shard_sizes:  # Store the new checksums before the tables forget which shards have changed.
             self._store(shards=tuple(listed_shards[name] for name in sorted(listed_shards)))
@@ -274,7 +274,7 @@ class _SetPacker:
         """Yield the input of the planning task for each outdated volume."""
         out = self._out
 
-        # A sample gets a new id when a reviewer cuts another clip from the same segment of its source. The export keeps
+        # A sample gets a new id when a reviewer trims another clip from the same segment of its source. The export keeps
         # the old id, so the task needs the new one (the twin) to look up the person and the licence.
         renamed_samples = find_renamed_samples(self._dataset, read_replaced(self._dataset))
         locate_outcomes = mirror_fragments(out).__getitem__ if is_remote(out) else partial(fragment_path, out)

@@ -3,7 +3,7 @@ records the result.
 
 A slot's ``texts`` (prompt, person, licence and address) are None unless the clip belongs in the tar. A slot that is
 created without a state is *gone*, which means that its clip is no longer in the export. A clip that is set aside or
-waits to be cut is in no tar, but keeps its slot if it has one, so that it can return to the same shard.
+waits to be extracted is in no tar, but keeps its slot if it has one, so that it can return to the same shard.
 """
 
 import io
@@ -146,7 +146,7 @@ def plan_volume(
 def commit_volume(out: Path, folder: Path, rewritten: tuple[int, set[str]]) -> None:
     """Mark a volume's slots as settled after its shards were rewritten, and remove those of clips that have left.
 
-    Lost clips are marked as waiting to be cut again, both in their slots and in the outcomes.
+    Lost clips are marked as waiting to be extracted again, both in their slots and in the outcomes.
 
     Args:
         folder: The folder of the volume's set.
@@ -179,7 +179,7 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
             clip_id = row["clip_id"]
             state = read_state(row)
             if state is ClipExportState.EXPORTED and (side := row.get(SIDE_COLUMN)) != volume.side:
-                # A clip that has just been cut has no side yet, and waits in its loose files.
+                # A clip that has just been extracted has no side yet, and waits in its loose files.
                 yield ShardSlot(clip_id, "", MOVED_STATE if side else ClipExportState.WAITING, block)
             elif state is ClipExportState.EXPORTED:
                 # If the dataset has given the sample a new id, its person and licence are found under that.

@@ -398,7 +398,7 @@ TARGETS = {
     "diffusion-pipe:h3": replace(
         models.H3,
         loader=DIFFUSION_PIPE_AUDIO,
-        # The trainer rounds down to whole VAE chunks, so it would cut the last words off the model's native 17n + 5
+        # The trainer rounds down to whole VAE chunks, so it would drop the last words of the model's native 17n + 5
         # frames.
         remainder=0,
         min_frames=17,

@@ -28,7 +28,7 @@ _ROOT = "dataset/HDTF"
 _MIN_FRAMES = 160
 """The shortest video that stage 2 reads."""
 _MAX_FRAMES = 700
-"""The longest video that is read correctly. For a window that starts later, the loader cuts 4 s off the audio for Whisper,
+"""The longest video that is read correctly. For a window that starts later, the loader drops 4 s of the audio for Whisper,
 and then takes SyncNet's audio from 4 s too early.
 """
 _MIN_FACE_WIDTH_PX = 200

@@ -13,9 +13,9 @@ Scope = Literal["takedowns", "review", "all", "run"]
 
 - ``takedowns``: Only removed footage, and the samples that are withheld because they may show a removed person.
 - ``review``: Also dropped samples, changed captions and changed sides.
-- ``all``: Also near-duplicates and the choice of people. This is for a caller that can cut the clips that take their
+- ``all``: Also near-duplicates and the choice of people. This is for a caller that can extract the clips that take their
   place.
-- ``run``: Like ``all``, for use while clips are being cut. The dataset's samples and captions are assumed to be
+- ``run``: Like ``all``, for use while clips are being extracted. The dataset's samples and captions are assumed to be
   unchanged.
 """
 
@@ -31,11 +31,11 @@ class ClipUpdateAction(Enum):
     RESTORE = auto()
     """Bring a set-aside clip back into the export."""
     MEND = auto()
-    """Set the clip aside until the run has cut it again, or has given it other references."""
+    """Set the clip aside until the run has extracted it again, or has given it other references."""
     LEAVE_OUT = auto()
     """Record a new reason for leaving out a clip that has no video."""
-    CUT = auto()
-    """Mark a clip that has no video as waiting to be cut."""
+    EXTRACT = auto()
+    """Mark a clip that has no video as waiting to be extracted."""
     FORGET = auto()
     """Remove the clip's row."""
 
@@ -67,20 +67,20 @@ class ExportUpdatePlan:
     lost_reference_ids: set[str] = field(default_factory=set)
     """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
     mending_blocks: set[int] = field(default_factory=set)
-    """The blocks in which a clip that had files waits for the run to mend it or cut it again."""
+    """The blocks in which a clip that had files waits for the run to mend it or extract it again."""
     incomplete_blocks: set[int] = field(default_factory=set)
-    """The blocks in which a clip must be cut or mended."""
+    """The blocks in which a clip must be extracted or mended."""
     retry_ids: dict[int, set[str]] = field(default_factory=dict)
     """The ids of the failed clips that are worth another try, by block."""
     recaptioned_blocks: set[int] = field(default_factory=set)
     """The blocks whose prompts may be outdated."""
     num_settled: int = 0
-    """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
+    """The number of remaining rows, left-out and failed ones included, that do not wait to be extracted after the actions."""
     split: ExportSplit | None = None
 
     @property
     def complete_blocks(self) -> frozenset[int]:
-        """The committed blocks that need no cutting once the actions are applied."""
+        """The committed blocks that need no extraction once the actions are applied."""
         return frozenset(self.blocks) - self.incomplete_blocks
 
     def is_unchosen(self, clip_id: str) -> bool:

@@ -199,7 +199,7 @@ class _UpdatePlanner:
         if self._has_outdated_sides(block, fragment):
             changes.actions.setdefault(block, {})
 
-        # A wanted clip without a row must be cut. If the export has a condition or a selection but the choice is not
+        # A wanted clip without a row must be extracted. If the export has a condition or a selection but the choice is not
         # known, such a clip may simply not be chosen.
         if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.incomplete_blocks.add(block)
@@ -231,7 +231,7 @@ class _UpdatePlanner:
             return None
         missing_parts = self._list_missing_parts(row) if check_files or not is_exported else []
         if "video" in missing_parts:
-            return ClipUpdateAction.CUT
+            return ClipUpdateAction.EXTRACT
         if has_invalid_reference or missing_parts or state is ClipExportState.BEREFT:
             return None if is_mending else ClipUpdateAction.MEND
         return None if is_exported else ClipUpdateAction.RESTORE
@@ -333,7 +333,7 @@ def _record_action(
     action: ClipUpdateAction | None,
     has_clips: Callable[[], bool],
 ) -> None:
-    """Add a clip's action to the plan, and note whether the clip leaves work for the run: a retry, a cut or mending.
+    """Add a clip's action to the plan, and note whether the clip leaves work for the run: a retry, extraction or mending.
 
     Args:
         action: None if the clip needs no action.
@@ -350,7 +350,7 @@ def _record_action(
     ):
         changes.retry_ids.setdefault(block, set()).add(clip_id)
 
-    if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
+    if action in (ClipUpdateAction.EXTRACT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
         changes.incomplete_blocks.add(block)
         changes.num_settled -= 1
         if state in STATES_WITH_FILES:
@@ -369,7 +369,7 @@ def _choose_action_without_files(
     """
     if reason is None:
         return (
-            ClipUpdateAction.CUT
+            ClipUpdateAction.EXTRACT
             if state in (ClipExportState.DROPPED, ClipExportState.UNWANTED, ClipExportState.TWIN)
             else None
         )

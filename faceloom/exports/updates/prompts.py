@@ -1,4 +1,4 @@
-"""Update the prompts of an export to match the captions of its dataset. No source is read, and no video is cut.
+"""Update the prompts of an export to match the captions of its dataset. No source is read, and no video is extracted.
 
 A *caption* describes a sample. The *prompt* is the text that the trainer gets, which may add the spoken words and the
 names of references. It is stored in the clip's row in ``outcomes/``, and for some trainers also in a caption file next
@@ -45,8 +45,8 @@ from faceloom.exports.updates.migrations import add_spoken_columns, is_same_exce
 from faceloom.record_types import RowDict
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.sample_captions import SampleCaptions
+from faceloom.shards.decisions.trims import find_renamed_samples
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.whole_files import map_blocks, remove_files, write_atomic
 
@@ -247,7 +247,7 @@ def _roll_back_journal(out: Path, target: Target, journal_path: Path) -> None:
 def _rebuild_prompts(
     dataset: Path, block: int, target: Target, lengths: Lengths, rows: list[RowDict], captions: Mapping[str, str]
 ) -> dict[str, RowDict]:
-    """Return copies of ``rows`` by clip id, with the prompts that cutting would give them from the new ``captions``."""
+    """Return copies of ``rows`` by clip id, with the prompts that extraction would give them from the new ``captions``."""
     if target.speech is None or not rows:
         return {
             row["clip_id"]: row | {"caption": _build_row_prompt(target, row, captions[row["clip_id"]], None)}
@@ -272,7 +272,7 @@ def _rebuild_prompts(
 def _build_row_prompt(
     target: Target, row: Mapping[str, Any], caption: str, transcript: Transcript | None, has_music: bool = False
 ) -> str:
-    """Build the prompt for the clip of a fragment's row from a caption and a transcript, as the cutter does."""
+    """Build the prompt for the clip of a fragment's row from a caption and a transcript, as the extractor does."""
     caption = add_silence_sentence(caption, row.get("silence"))
     prompt = build_prompt(target.speech, caption, transcript, music=has_music)
     return (

@@ -22,7 +22,7 @@ from faceloom.storage.whole_files import map_blocks, remove_files
 
 
 def repair_export(dataset: Path, out: Path) -> ExportChanges:
-    """Verify the files of an export, mark the clips with missing or damaged files for cutting, and return what has
+    """Verify the files of an export, mark the clips with missing or damaged files for extraction, and return what has
     changed.
 
     This reads every video that has a recorded checksum. Loose files that differ are backed up and deleted, and faulty

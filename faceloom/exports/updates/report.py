@@ -22,7 +22,7 @@ class ExportChanges:
         prompts: The number of changed prompts, including those of stills.
         edited: The caption files that did not get their new prompt, because the user has edited them.
         copies: The backups of edited files that had to be written again. Some may no longer exist, because after a
-            reviewer's cut, the backup of a caption file is moved to the new clip.
+            reviewer's trim, the backup of a caption file is moved to the new clip.
         may_have_cache: Whether the trainer may have cached latents of this export.
     """
 
@@ -49,14 +49,14 @@ class ExportChanges:
     split_notes: list[str] = field(default_factory=list)
     """Messages on how ``--hold-out-people`` has split the samples."""
 
-    def format_summary(self, num_cut: int = 0, num_removed: int = 0) -> str:
+    def format_summary(self, num_extracted: int = 0, num_removed: int = 0) -> str:
         """Return a summary such as "3 clips moved to dropped/, 1 restored", or "" if nothing has changed.
 
         Args:
-            num_cut: The number of newly cut clips to include.
+            num_extracted: The number of newly extracted clips to include.
             num_removed: A number of removed clips to add to :attr:`removed`.
         """
-        clip_counts = {"moved to dropped/": self.set_aside, "restored": self.brought_back, "cut": num_cut}
+        clip_counts = {"moved to dropped/": self.set_aside, "restored": self.brought_back, "cut": num_extracted}
         clip_counts["removed"] = self.removed + num_removed
         clip_counts["moved between validation and training"] = self.changed_sides
         phrases: list[str] = []

@@ -1,4 +1,4 @@
-"""Plan and apply an update of an export in one step, without cutting any clip."""
+"""Plan and apply an update of an export in one step, without extracting any clip."""
 
 import sys
 from collections.abc import Iterator
@@ -22,10 +22,10 @@ from faceloom.shards.side_tables.receipts import read_receipts
 
 
 def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bool = False) -> ExportChanges:
-    """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
+    """Update an export as far as that needs no extraction, and return what has changed. The caller must hold its lease.
 
     Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the blocks that were
-    cut from another history of the dataset.
+    extracted from another history of the dataset.
 
     Args:
         scope: Which changes of the dataset are applied.

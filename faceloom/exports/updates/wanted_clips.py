@@ -3,7 +3,7 @@
 Some of this depends on what the export already has:
 
 - A *worse copy* is a near-duplicate of a better sample. It is wanted only if the better one cannot be exported.
-- A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer cuts a neighbouring
+- A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer trims a neighbouring
   clip. The clip with the earlier id *stands in* for it.
 """
 
@@ -24,8 +24,8 @@ from faceloom.exports.states import NO_SIDE_MESSAGE, SET_ASIDE_STATES, STATES_WI
 from faceloom.shards.contents.columns import SideTableCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.left_out import filter_still_left_out
+from faceloom.shards.decisions.trims import find_renamed_samples
 
 
 class WantedClips:

@@ -1,4 +1,4 @@
-"""Apply the planner's changes to an export. No source is read, and no video is cut.
+"""Apply the planner's changes to an export. No source is read, and no video is extracted.
 
 The order of the steps makes a kill harmless. First the record is marked as incomplete. Then the rows in ``outcomes/``
 are changed. Then the files are moved to match the rows, and last the trainer's lists are written. The next run thus
@@ -6,7 +6,7 @@ finds correct rows, and finishes the rest. The files of erased clips and of stal
 their rows, because nothing else records them.
 
 The plan's ``blocks`` are those that have a fragment and are not stale, and its ``incomplete_blocks`` are those in which
-a clip must still be cut or mended.
+a clip must still be extracted or mended.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -50,8 +50,8 @@ from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan
 from faceloom.exports.updates.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
 from faceloom.exports.updates.migrations import has_outdated_configurations
 from faceloom.exports.updates.prompts import roll_back_interrupted_prompts, sync_prompts
-from faceloom.exports.updates.recut import back_up_recut_texts
 from faceloom.exports.updates.report import ExportChanges
+from faceloom.exports.updates.retrimmed import back_up_retrimmed_texts
 from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills
 from faceloom.exports.updates.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
 from faceloom.record_types import RowDict
@@ -77,7 +77,7 @@ def apply_changes(
     """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease.
 
     Args:
-        record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
+        record: The record to store at the end. It is marked as incomplete if a clip must still be extracted.
         relist: Write the trainer's lists even if nothing has changed.
         check_files: For a takedown, compare all files with the rows. The files of erased clips are then deleted even if the
             dataset has no new receipt.
@@ -162,7 +162,7 @@ class _UpdateWriter:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
 
-        # The lists of an incomplete export are usually left to the run that cuts its clips. No such run may come after
+        # The lists of an incomplete export are usually left to the run that extracts its clips. No such run may come after
         # an update with the scope "takedowns" or "review", so that update writes them itself.
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
             self._begin_change()
@@ -179,7 +179,7 @@ class _UpdateWriter:
         if scope != "takedowns" and self._changes.blocks:
             self._update_prompts_and_stills()
 
-        if scope != "run":  # A run does this itself, once it has cut all clips.
+        if scope != "run":  # A run does this itself, once it has extracted all clips.
             if target.packed:
                 self._pack_shards()
             elif self._has_changed:
@@ -202,13 +202,13 @@ class _UpdateWriter:
     def _pack_shards(self) -> None:
         """Update the tar shards to match the rows, and leave the record incomplete if clips turn out to be lost.
 
-        With the scope ``all``, the caller can cut clips. The work is then left to its run, which also replaces any lost
+        With the scope ``all``, the caller can extract clips. The work is then left to its run, which also replaces any lost
         clip.
         """
         record = self._record
         changes = self._changes
 
-        # `admit` lets new clips into shards, which must wait until all are cut. `pack` returns the number of lost
+        # `admit` lets new clips into shards, which must wait until all are extracted. `pack` returns the number of lost
         # clips.
         packer = ClipShardPacker(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
         if packer.has_work:
@@ -349,7 +349,7 @@ class _UpdateWriter:
 
         # Back up the edited caption files that are about to be replaced.
         if changes.scope != "takedowns":
-            self._applied_changes.copies += back_up_recut_texts(
+            self._applied_changes.copies += back_up_retrimmed_texts(
                 ReplacedRows(self._dataset, changes.base), out, target, changes.actions
             )
         blocks = sorted(changes.actions)
@@ -357,7 +357,7 @@ class _UpdateWriter:
             prompts_to_rewrite = {
                 row["clip_id"]: row["caption"]
                 for block, row in self._iter_rows_with_files(blocks)
-                if changes.actions[block].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
+                if changes.actions[block].get(row["clip_id"]) in (ClipUpdateAction.EXTRACT, ClipUpdateAction.MEND)
             }
             self._applied_changes.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
 
@@ -419,8 +419,8 @@ class _UpdateWriter:
             self._applied_changes.brought_back += 1
             return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
         clip_id = row["clip_id"]
-        if action in (ClipUpdateAction.CUT, ClipUpdateAction.LEAVE_OUT):
-            reason = _WAITING_REASON if action is ClipUpdateAction.CUT else left_out[clip_id]
+        if action in (ClipUpdateAction.EXTRACT, ClipUpdateAction.LEAVE_OUT):
+            reason = _WAITING_REASON if action is ClipUpdateAction.EXTRACT else left_out[clip_id]
             return without_files(row, reason.message) | {"stage": reason.state}
 
         # The remaining actions, MEND and SET_ASIDE, both set the clip aside. A bereft clip also loses the columns

@@ -129,10 +129,10 @@ def join_table(
         base = DatasetRecord.load_complete(root)
         table, entries, context_columns, has_labels = read_entries(path, name)
 
-        # Read the ledger block by block, without the rows that were taken down, which must get no values. *Recut* rows
-        # were replaced by rows with other ids, to apply a reviewer's cut.
+        # Read the ledger block by block, without the rows that were taken down, which must get no values. *Retrimmed* rows
+        # were replaced by rows with other ids, to apply a reviewer's trim.
         replaced = ReplacedRows(root, base)
-        ledger_columns = list_ledger_columns(entries, has_recut_rows=len(replaced.recut_ids) > 0)
+        ledger_columns = list_ledger_columns(entries, has_retrimmed_rows=len(replaced.retrimmed_ids) > 0)
         fragments = read_fragments(
             [ledger_path(root, block) for block in range(base.manifest.blocks)], sorted({*COLUMNS, *ledger_columns})
         )
@@ -140,18 +140,18 @@ def join_table(
         ledger = concat_ledger_rows(
             remaining_fragments or [pa.schema(dict.fromkeys(ledger_columns, pa.string())).empty_table()]
         )
-        is_recut = np.asarray(pc.is_in(ledger["clip_id"], replaced.recut_ids))
+        is_retrimmed = np.asarray(pc.is_in(ledger["clip_id"], replaced.retrimmed_ids))
 
         # Assign the entries twice. The first pass ignores the values, because only matching shows which columns hold
         # names. The second pass compares rows by the values of the other columns.
-        matcher = RowMatcher(path, entries, ledger, context_columns, is_recut)
+        matcher = RowMatcher(path, entries, ledger, context_columns, is_retrimmed)
         matches = matcher.assign([()] * len(entries))
 
         # If no line of a bare list even resembles a name, its lines may end with labels. Failing that, the file is
         # probably a table without a header.
         if table is None and _resembles_nothing(matches):
             table, entries, _, has_labels = split_off_labels(path, name, entries)
-            matcher = RowMatcher(path, entries, ledger, is_recut=is_recut)
+            matcher = RowMatcher(path, entries, ledger, is_retrimmed=is_retrimmed)
             if _resembles_nothing(matches := matcher.assign([()] * len(entries))):
                 raise make_no_header_error(path)
         if has_labels:

@@ -36,7 +36,7 @@ from faceloom.tables.tables import BadCell
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
 """The ledger's columns that :func:`match_rows` needs for every table."""
 _TRIMMING_TOLERANCE_S = 0.5
-"""How much the duration of a file may differ from that of the span which was cut out to make it."""
+"""How much the duration of a file may differ from that of the span which was extracted to make it."""
 
 
 class _Target(NamedTuple):
@@ -71,15 +71,15 @@ class RowMatches:
     has_fitting_dataset: bool
 
 
-def list_ledger_columns(entries: Sequence[UserTableRow], *, has_recut_rows: bool = False) -> list[str]:
+def list_ledger_columns(entries: Sequence[UserTableRow], *, has_retrimmed_rows: bool = False) -> list[str]:
     """Return the ledger's columns that :func:`match_rows` needs for these entries. The first is ``clip_id``."""
     has_people = any(cell.kind == "person" for entry in entries for cell in entry.context.groups)
-    has_spans = has_recut_rows or any(entry.context.span_s for entry in entries)
+    has_spans = has_retrimmed_rows or any(entry.context.span_s for entry in entries)
     return [
         *COLUMNS,
         *("person_id", "may_show") * has_people,
         *SPAN_COLUMNS * has_spans,
-        *("lane", "file_checksum") * has_recut_rows,
+        *("lane", "file_checksum") * has_retrimmed_rows,
     ]
 
 
@@ -101,7 +101,7 @@ class RowMatcher:
         path: The path of the table. Relative names are resolved against its folder.
         ledger: The ledger's rows. Some of the columns of :func:`list_ledger_columns` may be missing.
         columns: The table's columns besides its names. With them, the notes name those that were not used.
-        is_recut: For each ledger row, whether a reviewer's cut has replaced it by rows with other ids.
+        is_retrimmed: For each ledger row, whether a reviewer's trim has replaced it by rows with other ids.
     """
 
     def __init__(
@@ -110,12 +110,12 @@ class RowMatcher:
         entries: Sequence[UserTableRow],
         ledger: pa.Table,
         columns: ContextColumns | None = None,
-        is_recut: NDArray[np.bool_] | None = None,
+        is_retrimmed: NDArray[np.bool_] | None = None,
     ) -> None:
         self._path = path
         self._entries = entries
         self._columns = columns
-        self._is_recut = is_recut
+        self._is_retrimmed = is_retrimmed
         self._lookup = LedgerLookup(path, entries, ledger)
         self._is_kept = to_numpy_mask(pc.equal(read_texts(self._lookup.ledger, "outcome"), "kept"))
         results = self._lookup.find_all()
@@ -152,7 +152,7 @@ class RowMatcher:
             elif index >= 0:
                 entry_by_excerpt[target] = index
 
-        self._pass_on_from_recut_rows(entry_by_level)
+        self._pass_on_from_retrimmed_rows(entry_by_level)
         excerpt_entry, is_grazed = self._assign_excerpts(entry_by_excerpt, entry_by_level[MatchLevel.VIDEO])
         entry_of, notes = self._apply_precedence(entry_by_level, excerpt_entry)
         notes += self._describe_excerpts(entry_by_excerpt, excerpt_entry, is_grazed & (entry_of < 0))
@@ -169,16 +169,16 @@ class RowMatcher:
 
     @cached_property
     def _stated_spans_s(self) -> dict[int, tuple[float, float]]:
-        """The time span of each entry that names a video and has times, unless the file was cut to these times."""
+        """The time span of each entry that names a video and has times, unless the file is an excerpt of these times."""
         return {
             index: span_s
             for index, match in self._video_matches.items()
-            if (span_s := self._entries[index].context.span_s) and not match.is_precut
+            if (span_s := self._entries[index].context.span_s) and not match.is_excerpt
         }
 
     @cached_property
     def _trimmed_entries(self) -> list[int]:
-        """The entries whose times say where their file was cut from a longer video, as published corpora often do.
+        """The entries whose times say where their file was extracted from a longer video, as published corpora often do.
 
         Such an entry is the only one with times for its video, is as long as that video, and ends after it.
         """
@@ -290,22 +290,22 @@ class RowMatcher:
                 )
         return best_index if is_unambiguous else -1
 
-    def _pass_on_from_recut_rows(self, entry_by_level: Ints) -> None:
+    def _pass_on_from_retrimmed_rows(self, entry_by_level: Ints) -> None:
         """Pass on the entries that name replaced rows by their ids, in place.
 
-        A reviewer's cut replaces a segment's rows by rows with new ids, so a user's table may still have the old ones.
+        A reviewer's trim replaces a segment's rows by rows with new ids, so a user's table may still have the old ones.
         A current row without an entry gets that of the replaced row which overlaps it best.
         """
-        if self._is_recut is None:
+        if self._is_retrimmed is None:
             return
         lookup = self._lookup
         for level in (MatchLevel.SAMPLE, MatchLevel.CLIP):
             entry_by_row = entry_by_level[level, :-1]
-            if not len(old_rows := np.flatnonzero(self._is_recut & (entry_by_row >= 0))):
+            if not len(old_rows := np.flatnonzero(self._is_retrimmed & (entry_by_row >= 0))):
                 continue
             spans = self._spans.samples if level is MatchLevel.SAMPLE else self._spans.clips
             overlaps = find_overlaps(spans.take(old_rows), spans)
-            is_allowed = ~self._is_recut[overlaps.row] & (entry_by_row[overlaps.row] < 0)
+            is_allowed = ~self._is_retrimmed[overlaps.row] & (entry_by_row[overlaps.row] < 0)
 
             # The file must be unchanged, and a sample must show the same face track, whose number is ``lane``.
             for column in ("file_checksum", "lane") if level is MatchLevel.SAMPLE else ("file_checksum",):

@@ -1,7 +1,7 @@
 """Compute the optical flow or the face tokens of a stored sample, with the functions that curation uses for new samples."""
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.finish import FlowTools, as_stored, sample_face, sample_flow
+from faceloom.curation.extraction.finish import FlowTools, as_stored, sample_face, sample_flow
 from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.shards.derivation.layer_ledger import SampleOutcome
 from faceloom.shards.derivation.samples import BaseSample, describe_failure, read_source, whole_video

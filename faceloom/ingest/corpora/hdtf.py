@@ -3,7 +3,7 @@
 The tables are in the folder ``HDTF_dataset`` of https://github.com/MRzzm/HDTF, with one set for each of the *subsets*
 RD, WDA and WRA. Each line of ``annotion_time`` (sic) has a video and its spans, as in
 ``Radio11.mp4 00:30-01:00 01:30-02:30``. The segment ``Radio11_1`` is the second of these spans. A file on disk is
-either a whole video, or is already cut to one segment.
+either a whole video, or is an excerpt that holds one segment.
 
 ``crop_wh`` has the x, width, y and height of the authors' crop. It is stored as a label only, because Faceloom chooses
 its own crop. Fifteen segments have no row there, and the download script https://github.com/universome/HDTF does not
@@ -32,8 +32,8 @@ TIMES_TABLE = "annotion_time"
 _TABLES = (TIMES_TABLE, "video_url", "crop_wh", "crop_ratio", "resolution")
 TABLE_NAME_PATTERN = re.compile(rf"({'|'.join(SUBSETS)})_({'|'.join(_TABLES)})\.txt")
 _SPAN_PATTERN = re.compile(r"(\d{1,3}):([0-5]\d)-(\d{1,3}):([0-5]\d)", re.ASCII)
-_CUT_NAME_PATTERN = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
-"""Matches the stem of a file that was cut to one segment. The groups are the video's name and the segment's index."""
+_EXCERPT_NAME_PATTERN = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
+"""Matches the stem of an excerpt that holds one segment. The groups are the video's name and the segment's index."""
 
 _NOT_ON_DISK_REASON = "a segment whose video is not on disk"
 _BAD_SPAN_REASON = "a time span that is not MM:SS-MM:SS with the end after the start"
@@ -64,7 +64,7 @@ class _FileRole:
     """Identifies what a file holds: a whole video, or one of its segments.
 
     Attributes:
-        index: The index of the segment to which the file was cut, or None for the whole video.
+        index: The index of the segment that the file holds, or None for the whole video.
     """
 
     subset: str
@@ -90,7 +90,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     """Yield a manifest entry for each time span whose footage is on disk, and report everything else.
 
     A segment is taken from the whole video if that is on disk, with a source key such as ``RD_Radio11``. Otherwise it
-    is the file that was cut to the span, with a key such as ``RD_Radio11_0``. The person is the video's name without
+    is the excerpt that holds the span, with a key such as ``RD_Radio11_0``. The person is the video's name without
     its trailing digits. The subset RD has no people, because its videos are numbered and not named after their
     speakers.
 
@@ -172,15 +172,15 @@ def _iter_video_entries(
     listed_spans = footage.listed[_parse_youtube_id(subset.cells("video_url", video)) or f"{subset.name}_{video}"]
     num_spans_before = len(listed_spans)
     for index, span_text in enumerate(span_texts):
-        cut_key = key_by_role.get(_FileRole(subset.name, video, index))
+        excerpt_key = key_by_role.get(_FileRole(subset.name, video, index))
         span = _parse_span(span_text)
         span_description = f"{where} {video}_{index} {span_text[:80]}"
         if span is None or span in listed_spans:
             yield LeftOut(span_description, _BAD_SPAN_REASON if span is None else _REPEATED_SPAN_REASON)
-            if cut_key is not None:
-                yield LeftOut(cut_key, "its time span cannot be read, or is listed already")
+            if excerpt_key is not None:
+                yield LeftOut(excerpt_key, "its time span cannot be read, or is listed already")
             continue
-        if whole_key is None and cut_key is None:
+        if whole_key is None and excerpt_key is None:
             yield LeftOut(span_description, _NOT_ON_DISK_REASON)
             continue
         if any(span[0] < stop and start < span[1] for start, stop in listed_spans):
@@ -188,10 +188,10 @@ def _iter_video_entries(
         listed_spans.append(span)
         if whole_key is not None:
             yield _make_clip(tree, footage, subset, video, index, whole_key, span)
-            if cut_key is not None:
-                yield LeftOut(cut_key, _WHOLE_VIDEO_USED_REASON)
-        elif cut_key is not None:
-            yield _make_clip(tree, footage, subset, video, index, cut_key, None)
+            if excerpt_key is not None:
+                yield LeftOut(excerpt_key, _WHOLE_VIDEO_USED_REASON)
+        elif excerpt_key is not None:
+            yield _make_clip(tree, footage, subset, video, index, excerpt_key, None)
     if whole_key is not None and len(listed_spans) == num_spans_before:
         yield LeftOut(whole_key, "no time span of the video can be read, or all are listed already")
 
@@ -207,7 +207,7 @@ def _make_clip(
 ) -> Clip:
     """Create the manifest entry for segment number ``index`` of a video from the file ``key``.
 
-    ``span`` is the segment's start and end in seconds if the file is the whole video, and None if the file is already cut.
+    ``span`` is the segment's start and end in seconds if the file is the whole video, and None if the file is an excerpt.
     """
     name = f"{video}_{index}"
     crop = subset.cells("crop_wh", name)
@@ -256,10 +256,10 @@ def _identify_file(
         subset = subsets[subset_name]
         if subset.count_clips(stem):
             roles.append(_FileRole(subset_name, stem, None))
-        cut_match = _CUT_NAME_PATTERN.fullmatch(stem)
-        if cut_match and subset.count_clips(cut_match[1]):
-            if int(cut_match[2]) < subset.count_clips(cut_match[1]):
-                roles.append(_FileRole(subset_name, cut_match[1], int(cut_match[2])))
+        excerpt_match = _EXCERPT_NAME_PATTERN.fullmatch(stem)
+        if excerpt_match and subset.count_clips(excerpt_match[1]):
+            if int(excerpt_match[2]) < subset.count_clips(excerpt_match[1]):
+                roles.append(_FileRole(subset_name, excerpt_match[1], int(excerpt_match[2])))
             else:
                 reason = "annotion_time lists fewer segments for its video"
 

@@ -173,7 +173,7 @@ class _ClipRowConverter:
         videos = self._layout.videos
         footage = [videos.resolve_clip(row, *span) for span in self._span_reader.read_spans(row)]
 
-        # A file that CelebV-HQ's download script has cut is already cropped to the row's box, so the box no longer
+        # A file that CelebV-HQ's download script has made is already cropped to the row's box, so the box no longer
         # applies to it.
         is_cropped = bool(self._layout.boxes.columns) and videos.is_cropped(row, Path(videos.locate(footage[0][0])))
         clips = self._make_clips(row, footage, is_cropped=is_cropped)

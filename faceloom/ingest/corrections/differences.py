@@ -82,7 +82,7 @@ def compare_rows(
     """Find which entries of a dataset are still listed, and which of them have new labels.
 
     Args:
-        listed: The listed entries, with long ones cut into segments, in the format of :data:`CLIPS`.
+        listed: The listed entries, with long ones split into segments, in the format of :data:`CLIPS`.
         absent: The rows of a list whose files are missing, in the same format.
         retired: The hashes of the sources that are missing and belong to no list. An absent file with such a name may
             be another video.

@@ -76,7 +76,7 @@ class EntryMatch(NamedTuple):
             only when letter case and video extensions are ignored, 3 if it is a number that matches only with leading
             zeros, and 4 if it is another file name with the same YouTube id.
         unconfirmed: The entry's groups that neither fit the video nor exclude it. An absolute path counts as a folder.
-        is_precut: The file holds just the entry's time span, so the times do not refer to the file.
+        is_excerpt: The file holds just the entry's time span, so the times do not refer to the file.
     """
 
     level: MatchLevel
@@ -84,7 +84,7 @@ class EntryMatch(NamedTuple):
     heading: str
     looseness: int = 0
     unconfirmed: tuple[GroupCell, ...] = ()
-    is_precut: bool = False
+    is_excerpt: bool = False
 
 
 class _VideoMatches(NamedTuple):
@@ -198,13 +198,13 @@ class LedgerLookup:
     def find_by_youtube_id(self, name: str) -> list[int]:
         """Return the whole videos that a normalised name stands for because of its YouTube id.
 
-        A name of the form ``TITLE-ID``, or that of a segment which was cut from a video, stands for none.
+        A name of the form ``TITLE-ID``, or that of a segment which was extracted from a video, stands for none.
 
         Any word of eleven characters, such as ``Interview01``, has the form of an id. So an id is trusted only if the
         table has it as a link, or if it mixes letter cases as real ids do. An untrusted id matches only if it is the
         whole name, and then not the files that are called ``TITLE-ID``.
         """
-        if (named := parse_youtube_path(name)) is None or named.is_cut or named.follows_dash:
+        if (named := parse_youtube_path(name)) is None or named.is_excerpt or named.follows_dash:
             return []
         files = self.index.list_youtube_files(name)
         if not has_mixed_case(named.youtube_id) and named.youtube_id not in self._linked_ids:
@@ -230,11 +230,11 @@ class LedgerLookup:
             doubt = f"matches {examples}{f' and {len(videos) - 2:,} more' * (len(videos) > 2)}; use one of these names"
             return UnmatchedRow(entry.line, heading, name, doubt, is_ambiguous=True)
 
-        # A download script may have cut the entry's time span out of the video, and put the times into the file's name.
+        # A download script may have extracted the entry's time span from the video, and put the times into the file's name.
         if (span_s := entry.context.span_s) and parse_youtube_id(path):
             for video, file in self.index.list_youtube_files(path):
                 if file.has_span(*span_s):
-                    return EntryMatch(MatchLevel.VIDEO, video, heading, 1, is_precut=True)
+                    return EntryMatch(MatchLevel.VIDEO, video, heading, 1, is_excerpt=True)
         return _Miss(entry, heading, matches.excluded)
 
     def _explain_miss(self, miss: _Miss, finder: NearMissFinder) -> UnmatchedRow:

@@ -48,7 +48,7 @@ def resolve_exact_video_name(name: str, ledger: pa.Table) -> str | None:
     text = remove_invisible(name)
     videos = [video for video, names in index.names.items() if text in map(remove_invisible, names)]
     if not videos and (youtube_id := parse_youtube_id(text)) and lookup.find_by_youtube_id(youtube_id):
-        # Count cut files and unmerged streams as well, because removing only the whole video would leave them behind.
+        # Count excerpts and unmerged streams as well, because removing only the whole video would leave them behind.
         videos = [video for video, _ in index.list_youtube_files(youtube_id)]
     if len(videos) > 1:
         choices = ", ".join(index.show(video, with_dataset=True) for video in videos)

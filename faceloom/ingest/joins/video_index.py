@@ -96,11 +96,11 @@ class VideoIndex:
             return []
         files = self._files_by_id.get(named.youtube_id, [])
 
-        # If the name is that of a cut segment, the other segments of its video are different footage. If it has the
+        # If the name is that of an excerpt, the other segments of its video are different footage. If it has the
         # form ``TITLE-ID``, another such name may merely end with the same word of eleven characters. So in both cases,
         # return only the files that have neither form.
-        if named.is_cut or named.follows_dash:
-            return [(video, file) for video, file in files if not file.is_cut and not file.follows_dash]
+        if named.is_excerpt or named.follows_dash:
+            return [(video, file) for video, file in files if not file.is_excerpt and not file.follows_dash]
         return files
 
     def count_youtube_files(self, youtube_id: str) -> int:

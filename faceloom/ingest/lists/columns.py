@@ -183,7 +183,7 @@ class ColumnLayout:
             for group in (self._top_headings, self._nested_headings)
         )
         self._origin_headings: set[str] = set()
-        """The columns that say where in a longer video each file was cut from. They are not times within the file."""
+        """The columns that say where in a longer video each file was extracted from. They are not times within the file."""
         self._choose_times()
 
     @property
@@ -334,7 +334,7 @@ class ColumnLayout:
         ]
 
         # Without a declared or known start or end, the files may be trimmed already. Set aside the columns that only
-        # say where they were cut from, so that they are not inferred as times.
+        # say where they were extracted from, so that they are not inferred as times.
         if not explicit_columns and all(column.bound == "duration" for column in known_columns):
             self._origin_headings = self._find_origins()
         inferred_columns = self._infer_time_columns([*explicit_columns, *known_columns])
@@ -388,7 +388,7 @@ class ColumnLayout:
         self._refuse_split_times()
 
     def _find_origins(self) -> set[str]:
-        """Return the start and end columns that say where already trimmed files were cut from.
+        """Return the start and end columns that say where already trimmed files were extracted from.
 
         Their spans are as long as the files, and at least one starts beyond the end of its file.
         """
@@ -430,7 +430,9 @@ class ColumnLayout:
                 if "{" not in self.sample.texts(heading)[0]:  # objects may be the lines of a transcript
                     time_columns.append(
                         TimeColumn(
-                            heading, "span", "frame" if self._is_cut_in_frames(heading) else parse_time_unit(heading)
+                            heading,
+                            "span",
+                            "frame" if self._is_open_sora_frame_range(heading) else parse_time_unit(heading),
                         )
                     )
             elif column and column.bound != "span" and self.sample.has_times(heading):
@@ -453,7 +455,7 @@ class ColumnLayout:
             or any(self._are_pair(candidate, partner) for partner in (*recognised_columns, *time_columns))
         ]
 
-    def _is_cut_in_frames(self, heading: str) -> bool:
+    def _is_open_sora_frame_range(self, heading: str) -> bool:
         """Return whether this is Open-Sora-Plan's column ``cut``, whose ranges count frames.
 
         The sign is that its spans, read as seconds, would be more than twice as long as the column ``num_frames`` allows.

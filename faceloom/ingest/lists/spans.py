@@ -119,7 +119,7 @@ class RowSpanReader:
         if not (duration_s := header.duration_s) or latest_s < duration_s or self._videos.list_sections(row):
             return None
 
-        # A span that ends beyond its file, but is as long as it, says where the file was cut from.
+        # A span that ends beyond its file, but is as long as it, says where the file was extracted from.
         place = f"{self._layout.path.name}:{row.line}"
         is_origin = bool(t0_s) and latest_s > duration_s and abs(duration_s - (latest_s - t0_s)) < 1
         if is_origin and self._videos.has_id(row):

@@ -2,7 +2,7 @@
 
 A row names its video by a path, or by a YouTube id or link. An id is looked up among the files below the list's folder,
 which may be whole videos, *sections* from ``yt-dlp --download-sections``, or segments that the download script of
-TalkVid or CelebV-HQ has already cut.
+TalkVid or CelebV-HQ has already extracted.
 """
 
 import json
@@ -93,7 +93,7 @@ class RowVideoFinder:
         if path := self._find_whole_video(row):
             return path, t0_s, t1_s
 
-        # There is no whole video, so look for a segment that a dataset's download script has already cut.
+        # There is no whole video, so look for a segment that a dataset's download script has already extracted.
         youtube_id = parse_youtube_id(row.text(self._heading))
         if not youtube_id:
             raise row.bad(self._heading, self.misplaced_finder.explain_absence())
@@ -154,7 +154,9 @@ class RowVideoFinder:
         return self._cached_size(path) if (path := self._find_local_file(row)) else None
 
     def is_cropped(self, row: Row, path: Path) -> bool:
-        """Return whether the row's file ``path`` was cut by CelebV-HQ's script, which also crops it to the row's box."""
+        """Return whether the row's file ``path`` was extracted by CelebV-HQ's script, which also crops it to the row's
+        box.
+        """
         return path.stem == row.cells.get(KEY_HEADING) and self._find_whole_video(row) is None
 
     def _find_local_file(self, row: Row) -> Path | None:
@@ -228,7 +230,7 @@ class RowVideoFinder:
 
     @cached_property
     def _files_by_id(self) -> dict[str, list[tuple[Path, YoutubeFile]]]:
-        """The videos and cut segments below the list's folder whose names have a YouTube id, by that id."""
+        """The videos and excerpts below the list's folder whose names have a YouTube id, by that id."""
         files_by_id = defaultdict(list)
         if (tree := self._tree) is None:
             return {}

@@ -132,7 +132,7 @@ def _find_ravdess(places: Places) -> set[str]:
         if any(name.startswith("01-") for name in _iter_video_names(place))
     ]
 
-    # The common prefix may end within a name, so cut it at its last slash. It is empty if there are no such folders.
+    # The common prefix may end within a name, so truncate it at its last slash. It is empty if there are no such folders.
     return {os.path.commonprefix([f"{take_folder}/" for take_folder in take_folders]).rpartition("/")[0]} - {""}  # noqa: RUF071 - URLs
 
 

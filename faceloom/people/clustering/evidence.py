@@ -83,7 +83,7 @@ def collect_identity_evidence(
 
 def _find_reprocessed_pairs(face_tracks: FaceTrackEmbeddings) -> Ints:
     """Return the pairs, ``[P, 2]``, that are the same face track before and after its manifest entry was processed
-    again, as for a reviewer's cut.
+    again, as for a reviewer's trim.
     """
     rows = face_tracks.rows
     first_face_track_by_key = dict[tuple[object, ...], int]()

@@ -22,7 +22,7 @@ Kind = OverlaySignal | Literal["video", "still", "portrait", "small", "large", "
 - ``still``: a thumbnail of that video.
 - ``portrait``: a square image of a face.
 - ``small``, ``large``: the image of a still, or of a rejected photo or frame.
-- ``footage``: a larger and smoother video of a time span, as the cut editor needs it.
+- ``footage``: a larger and smoother video of a time span, as the trim editor needs it.
 - ``scene``: JSON that describes that video.
 """
 FileVersion = tuple[object, ...] | None
@@ -39,7 +39,7 @@ class MediaItem:
         t0_s: The start of the time span, in seconds from the source's first frame. None for a sample or a whole row.
         t1_s: The end of the time span.
         face: The face box as x0, y0, x1 and y1, in fractions of the frame.
-        file: The file name of a still that was cut from the ledger row.
+        file: The file name of a still that was extracted from the ledger row.
     """
 
     block: int

@@ -34,7 +34,7 @@ from faceloom.exports.files import find_exported_file
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE, ClipPart, Target
 from faceloom.exports.tars.tars import read_packed_file
-from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.exports.updates.retrimmed import find_exported_twins
 from faceloom.host.messages.commands import quote_path
 from faceloom.review.media.jobs import FileVersion, MediaRequest, read_file_version
 from faceloom.review.media.migrations import iter_unreceipted_removals

@@ -153,7 +153,7 @@ class MediaService:
         return (await self._get_file(size, item)).read_bytes()
 
     async def get_editor_video(self, item: MediaItem) -> Path:
-        """Return an MP4 file of a time span for the cut editor. It is larger and smoother than the video from
+        """Return an MP4 file of a time span for the trim editor. It is larger and smoother than the video from
         :meth:`get_video`.
         """
         return await self._get_file("footage", item)

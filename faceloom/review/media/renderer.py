@@ -34,7 +34,7 @@ from faceloom.video.probe import Probe, find_size_span, probe
 _PREVIEW_SIDE_PX = 640
 """The maximum length of the longer side of a stretch's video."""
 _EDITOR_SIDE_PX = 960
-"""The maximum length of the longer side in the cut editor. OpenCV halves 1080p much faster than it scales it to other
+"""The maximum length of the longer side in the trim editor. OpenCV halves 1080p much faster than it scales it to other
 sizes.
 """
 _MAX_STRETCH_FPS = 30.5
@@ -67,7 +67,7 @@ def make_media_file(job: MediaRequest) -> MediaFile | str:
             elif job.kind in get_args(OverlaySignal):
                 path = _make_overlay_video(lookup)
             elif job.kind == "footage":
-                # This is the cut editor's video, which is larger. A cut must lie within it, so it is not shortened.
+                # This is the trim editor's video, which is larger. A trim must lie within it, so it is not shortened.
                 path = _make_stretch_video(lookup, _EDITOR_SIDE_PX, max_frames=math.inf, max_s=math.inf)
             elif job.kind == "scene":
                 path = job.folder / "scene.json"
@@ -180,7 +180,7 @@ def _make_stretch_video(
 
 
 def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
-    """Describe the footage that the cut editor plays for the item.
+    """Describe the footage that the trim editor plays for the item.
 
     Returns:
         The time span ``shown_s``, the frame size ``source_wh``, and the duration of a frame, ``frame_s``. If the item's
@@ -257,7 +257,7 @@ def _make_still_image(lookup: MediaLookup) -> bytes:
 def _make_portrait(lookup: MediaLookup) -> bytes:
     """Return a square JPEG of the item's face.
 
-    It is cut from the source frame in which curation saw the face best, or else from the middle of the item's time
+    It is cropped from the source frame in which curation saw the face best, or else from the middle of the item's time
     span. A sample shows its stored face image instead. So does an item that overlaps a sample, if its source is remote
     or cannot be shown.
     """
@@ -283,7 +283,7 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
     located_face = face_path and face_path.locate_face(probed.pts_s[middle_frame] - probed.pts_s[0])
     face = best_look[1] if best_look else [*(located_face or lookup.job.item.face or (0, 0, 1, 1))]
 
-    # Cut a square around the face, shifted and shrunk as necessary to stay within the frame.
+    # Crop a square around the face, shifted and shrunk as necessary to stay within the frame.
     frame_wh = np.array(frame.shape[1::-1])
     top_left, bottom_right = np.reshape(face, (2, 2)) * frame_wh
     side = int(np.clip(_PORTRAIT_FACE_SCALE * max(bottom_right - top_left), 1, min(frame_wh)))

@@ -6,7 +6,7 @@ seconds, together with the state of the run, so that ``faceloom status`` can rea
 A new driver that finds another driver's file first looks for that process. If it ran on this machine and has ended, the
 lease is free. If the process cannot be seen, the new driver watches the file. If the file changes, the lease is held;
 if it stays the same for a minute, the new driver takes over. The clocks of two machines are never compared. A driver
-that was suspended or cut off, and lost its lease meanwhile, stops before it writes anything more.
+that was suspended or disconnected, and lost its lease meanwhile, stops before it writes anything more.
 
 Where folders can be locked (on a local disk), taking over is atomic. Elsewhere (NFS, object stores), the new driver
 writes the file, waits and reads it back. If two drivers take over at once, the last one to write has the lease. If a
@@ -185,7 +185,7 @@ class Lease:
             )
 
     def _is_in_doubt(self) -> bool:
-        """Return whether this process was suspended or cut off, so that another driver may regard it as dead.
+        """Return whether this process was suspended or disconnected, so that another driver may regard it as dead.
 
         That is the case after half the expiry time without a renewal. For a remote lease during a run, one failed
         renewal is enough.

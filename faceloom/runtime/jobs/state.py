@@ -304,7 +304,7 @@ def find_unfinished_jobs(folder: Path) -> list[JobStatus]:
     for name in sorted(name for name in file_names(folder) if name.endswith(SUFFIX)):
         if (lease_status := observe_lease(folder / name)) is not None:
             jobs.append(JobStatus.from_lease(name.removesuffix(SUFFIX), lease_status))
-        elif read(folder / name) is not None:  # A power cut may have left the file empty.
+        elif read(folder / name) is not None:  # A power failure may have left the file empty.
             jobs.append(JobStatus(name.removesuffix(SUFFIX), name.removesuffix(SUFFIX), "stopped"))
     return [job for job in jobs if job.state != "complete"]
 

@@ -75,7 +75,7 @@ class Inflater:
 
     @property
     def intact_stop(self) -> int:
-        """A compressed offset at which the file can be cut, so that what was accepted decompresses without an error."""
+        """A compressed offset at which the file can be truncated, so that what was accepted decompresses without an error."""
         return max(self._checked_stop, 0 if self._is_damaged else self.compressed_position - _FRAMING_BYTES)
 
     def read(self, count: int) -> bytes:
@@ -188,7 +188,7 @@ class _GzipStream(ArchiveStream):
     def _read(self, size: int) -> bytes:
         data = super()._read(max(0, min(size, self._stop - self.cursor.position)))
 
-        # If the file was cut short after it was indexed, ``indexed_gzip`` would ask for the missing data forever.
+        # If the file was truncated after it was indexed, ``indexed_gzip`` would ask for the missing data forever.
         self._num_empty_reads = 0 if data else self._num_empty_reads + 1
         if self._num_empty_reads > _MAX_EMPTY_READS:
             raise self.cursor.parts.make_truncation_error()

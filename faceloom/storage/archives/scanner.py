@@ -2,7 +2,7 @@
 
 The index has these tables:
 
-- ``archive``: one row with the format, the problem that cut the scan short, and the code page that was guessed.
+- ``archive``: one row with the format, the problem that ended the scan early, and the code page that was guessed.
 - ``entries``: one :class:`ArchiveEntry` per member.
 - ``spellings``: the stored bytes of each name whose code page was guessed, see :mod:`.code_pages`.
 - ``points``: one row with the seek points of a .tgz, from which decompression can begin, and their spacing.

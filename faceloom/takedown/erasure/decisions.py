@@ -1,13 +1,13 @@
 """Work out what is left of the reviewers' decisions after a takedown.
 
 In a source that loses anything, a decision's place stays only if it belongs to something that stays. This rule needs no
-knowledge of what was removed, so it also cleans a file of decisions that a backup has brought back. A row is *recut* if
-it was replaced only to apply a reviewer's cut.
+knowledge of what was removed, so it also cleans a file of decisions that a backup has brought back. A row is *retrimmed* if
+it was replaced only to apply a reviewer's trim.
 
 A decision has an ``action``, such as ``drop``, ``keep``, ``caption`` or ``cut`` (make a sample of this place), and says
 in ``of`` what it applies to: a ``clip`` (one sample), ``shot``, ``person``, ``still`` or ``stretch``. Dropping or
 keeping a stretch only says whether it was rightly rejected, and changes no sample. ``others`` holds the second side of
-a merge or split of people, or the sample that a cut replaces.
+a merge or split of people, or the sample that a trim replaces.
 
 A place's ``sample`` is the id of the sample or still that the reviewer saw. Its ``face`` is a box, or None for
 everybody in the frame. A place without a time is found by its ``sample`` alone.
@@ -32,9 +32,9 @@ from faceloom.shards.decisions.places import (
     get_face_span,
     iter_ledger_fragments,
 )
-from faceloom.shards.decisions.replaced import list_recut_ids, read_replaced
+from faceloom.shards.decisions.replaced import list_retrimmed_ids, read_replaced
 from faceloom.shards.format.inventory import open_dataset_file
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, prepare_track_removal
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
@@ -42,7 +42,7 @@ from faceloom.shards.side_tables.reviewed_people import revert_review
 from faceloom.takedown.erasure.face_tracks import LostFaceTracks, StoredFaceTrack
 from faceloom.takedown.erasure.sorted_people import PeopleDecisionRewriter
 
-_LEDGER_COLUMNS = ["clip_id", "of_clip", "window", "dataset", "source_key", "stretches", CUT_COLUMN]
+_LEDGER_COLUMNS = ["clip_id", "of_clip", "window", "dataset", "source_key", "stretches", TRIM_COLUMN]
 _STRETCH_SCHEMA = pa.schema(field for field in SAMPLE_SPANS_SCHEMA if field.name not in ("part", "track"))
 _MIN_REMAINING_FRACTION = 0.5
 """A place with a face stays if the remaining stretches of that face cover more than this fraction of its duration."""
@@ -123,7 +123,7 @@ def find_remaining_decisions(
         )
         remaining_rows += blanked_fragment.filter(is_remaining).to_pylist()
     outdated_ids = set(rows["clip_id"].filter(rows["replaced"]).to_pylist())
-    outdated_ids -= list_recut_ids(read_replaced(root).read_samples())
+    outdated_ids -= list_retrimmed_ids(read_replaced(root).read_samples())
     remaining_footage = _RemainingFootage(remaining_rows, affected_sources, outdated_ids)
 
     # The rewriter replays the decisions on the people as they were before any review. Its ``left`` holds the remaining
@@ -185,7 +185,7 @@ class _RemainingFootage:
     Args:
         rows: The ledger rows that stay in these sources.
         affected_sources: The sources that lose something, or have lost something before.
-        outdated_ids: The ids of the replaced rows that are removed, except those that were only recut.
+        outdated_ids: The ids of the replaced rows that are removed, except those that were only retrimmed.
     """
 
     def __init__(
@@ -205,8 +205,8 @@ class _RemainingFootage:
             [bool(stretch["face"] or stretch["sample"]) for stretch in self._stretches], bool
         )
         self._remaining_ids = {row["clip_id"] for row in rows}
-        self._applied_cut_ids = {row.get(CUT_COLUMN) for row in rows}
-        """The ids of the reviewers' cuts from which a remaining row was made."""
+        self._applied_trim_ids = {row.get(TRIM_COLUMN) for row in rows}
+        """The ids of the reviewers' trims from which a remaining row was made."""
         timed_ids = {stretch["sample"] for stretch in self._stretches}
         self._untimed_ids = {row["clip_id"] for row in rows if not row.get("stretches")} - timed_ids
         """The ids of the remaining rows that have no stretch, as in a repacked dataset."""
@@ -258,8 +258,8 @@ class _RemainingFootage:
         elif place.file:
             # The video has been overwritten since the decision, so only the sample's id identifies the place.
             yield from [place] * (place.sample in self._remaining_ids)
-        elif decision.action == "cut" and place.face is None and decision.id not in self._applied_cut_ids:
-            return  # The cut has no face and no remaining sample, so nothing says whom it was meant to show.
+        elif decision.action == "cut" and place.face is None and decision.id not in self._applied_trim_ids:
+            return  # The trim has no face and no remaining sample, so nothing says whom it was meant to show.
         elif place.sample in self._outdated_ids and decision.action == "caption":
             return  # A new sample may be at this place, and would inherit the caption.
         elif place.sample in self._outdated_ids and place.t0_s is None and decision.of != "stretch":

@@ -37,8 +37,8 @@ from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_
 from faceloom.shards.contents.erasure import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards.contents.kinds import find_file_kind
 from faceloom.shards.dataset import (
+    EARLY_CLIPS_FOLDER,
     NEXT_RECORD_NAME,
-    PRECUT_FOLDER,
     TRIAL_FOLDER,
     DatasetRecord,
     LayerFile,
@@ -541,10 +541,10 @@ def _remove_uncommitted(root: Path) -> None:
     """Delete what an interrupted run has written for blocks that it did not commit. The run would write these again
     anyway.
 
-    That includes its trial dataset and the export clips that it cut in advance. Raise :class:`UserError` if one of
+    That includes its trial dataset and the export clips that it extracted in advance. Raise :class:`UserError` if one of
     these two local folders cannot be deleted.
     """
-    for folder in (root / TRIAL_FOLDER, root / PRECUT_FOLDER):
+    for folder in (root / TRIAL_FOLDER, root / EARLY_CLIPS_FOLDER):
         remove_folder(folder)
         if not is_remote(folder) and os.path.lexists(folder):  # It is a link, or has another user's files.
             raise UserError(

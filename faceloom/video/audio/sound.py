@@ -227,7 +227,7 @@ def _decode_audio_frames(
             expected_pts = start + duration
         try:
             frames = decoder.decode(packet)
-        except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
+        except av.FFmpegError as error:  # broadcasts are split and joined in the middle of packets
             if not (is_broadcast or can_ignore_error(container, error)):
                 raise
             last_error = error

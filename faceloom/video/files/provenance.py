@@ -50,7 +50,7 @@ def declares_generated(path: str, tags: Iterable[tuple[object, object]]) -> bool
 
 
 def _encode_truncated(value: object) -> bytes:
-    """Return a value as bytes, cut off after :data:`_MAX_SEARCHED_BYTES` bytes or characters."""
+    """Return a value as bytes, truncated after :data:`_MAX_SEARCHED_BYTES` bytes or characters."""
     return (
         value[:_MAX_SEARCHED_BYTES]
         if isinstance(value, bytes)

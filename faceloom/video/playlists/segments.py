@@ -137,6 +137,6 @@ def _find_media(data: bytes) -> tuple[str, int, int]:
     if (packets_match := _TS_PACKETS.search(data, begin, begin + _DISGUISE_BYTES)) is None:
         return "", 0, 0
 
-    # Keep whole transport packets. A remainder that begins with a sync byte is a packet that was cut short.
+    # Keep whole transport packets. A remainder that begins with a sync byte is a packet that was truncated.
     end = len(data) - (len(data) - packets_match.start()) % TS_PACKET_BYTES
     return "ts", packets_match.start(), 0 if data.startswith(b"G", end) else end

@@ -100,7 +100,7 @@ def earlier(clip, first, tmp_path_factory):
 def from_store_alone(clip, tools, now, earlier, cuts=()):
     segments = [segment for _, segment in iter_stored_results(earlier, SEGMENTS)]
     store = AnalysisStore(clip.clip_id, "one", earlier, footage=False)
-    return VideoPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(segments)
+    return VideoPipeline(clip, tools.canonical, now, StepClock(), store, trims=cuts).select_from_segments(segments)
 
 
 def without_skipping(*arguments):
@@ -253,7 +253,7 @@ def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip
     skipping, whole = (
         select(clip, tools, settings(*ENLARGED), earlier, [cut]) for select in (from_store_alone, without_skipping)
     )
-    assert skipping.tried_cuts == {"cut": None}
+    assert skipping.tried_trims == {"cut": None}
     assert told(skipping) == told(whole)
 
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
 from faceloom.curation.execution.workers import FaceWork
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
@@ -32,7 +32,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
                     raise found
                 return WindowSelection(OF_CLIP, found) if isinstance(found, Rejected) else found
 
-            def cut(self, chosen: ChosenWindow, clock: Any) -> Draft:
+            def extract(self, chosen: ChosenWindow, clock: Any) -> Draft:
                 with clock.step("crop"):
                     if chosen.window.start == broken:
                         raise ValueError("a frame is missing")

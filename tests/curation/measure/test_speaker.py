@@ -20,7 +20,7 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt
@@ -202,8 +202,8 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
 
     plan, kept = clips("ltx2", "own")
     assert [clip.exclusion_reason for clip in kept] == [None, LISTENING_REASON, OVERLAP_REASON, None]
-    cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.frames, StorageConfig())
-    assert cutter.cut(kept[1])[0].exclusion_reason == LISTENING_REASON
+    extractor = ClipExtractor(str(dataset), str(plan.out), plan.target, plan.record.frames, StorageConfig())
+    assert extractor.extract(kept[1])[0].exclusion_reason == LISTENING_REASON
     for _, kept in (clips("musubi", "pictures"), clips("ltx2", "all", other_voices=True)):
         assert [clip.exclusion_reason for clip in kept] == [None] * 4
     with pytest.raises(UserError, match=r"contains a different export: .* without --other-voices"):

@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 
 from faceloom.curation.frames.timed_boxes import TimedBox
-from faceloom.curation.overlays.cut_captions import find_cut_captions
 from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.curation.overlays.panels import find_panel
+from faceloom.curation.overlays.partial_captions import find_partial_captions
 from faceloom.landmarks.landmarker import Box
 from tests.curation.overlays.rooms import WHOLE, room
 
@@ -64,5 +64,5 @@ def test_a_caption_across_the_seam_counts_only_where_the_panel_shows_its_rest():
     boxes = Box(400, 600, 900, 640), Box(402, 604, 636, 638), Box(500, 50, 1200, 90), Box(200, 300, 400, 340)
     subtitle, rest, banner, sign = (TimedBox(box, 0, 4) for box in boxes)
     left = 0, 0, 640, 720
-    assert find_cut_captions([rest, sign], left, lambda: [subtitle, banner, sign]) == [subtitle]
-    assert find_cut_captions([sign], left, pytest.fail) == []
+    assert find_partial_captions([rest, sign], left, lambda: [subtitle, banner, sign]) == [subtitle]
+    assert find_partial_captions([sign], left, pytest.fail) == []

@@ -55,7 +55,7 @@ def write(folder, frames):
 def export(draft, probed, reader, _clock):
     first, last = np.searchsorted(probed.pts_s, np.array(draft.meta["pts_s"])[[0, -1]] - 1e-4)
     shown = first + sample_indices(probed.pts_s[first : last + 1], 16)
-    return replace(draft, precut=np.stack([*reader.frames(shown)]).tobytes())
+    return replace(draft, early_clip=np.stack([*reader.frames(shown)]).tobytes())
 
 
 def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_path, decoded):
@@ -68,7 +68,7 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
         config = configure(mib)
         pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"), export=export)
         decoded.clear()
-        drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
+        drafts = [pipeline.extract(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert 375 * (passes - 1) < len(decoded) <= 375 * passes
         results.append((drafts, pipeline.get_analysis_tables()["videos"]))
     assert len(drafts) == 3
@@ -85,7 +85,7 @@ def test_frames_are_decoded_once_even_if_no_filter_needs_them_all(man, task_file
     def cut_drafts():
         decoded.clear()
         pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"))
-        drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
+        drafts = [pipeline.extract(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert "changes" not in pipeline.get_analysis_tables()
         return drafts
 

@@ -80,7 +80,7 @@ def test_no_sample_borrows_a_face_from_before_a_jump_cut(tools, talk, tmp_path):
     selection = pipeline.select_windows(probe(clip.path))
     assert [first >= 72 for first, _ in spans(selection)] == [False, False, True]
     assert len({each.face_track for each in selection.chosen}) == 1
-    lenders = [pipeline.cut(each, StepClock()).meta.get("face_tokens_from") for each in selection.chosen]
+    lenders = [pipeline.extract(each, StepClock()).meta.get("face_tokens_from") for each in selection.chosen]
     assert lenders == [None, clip.clip_id, None]
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.cutting.drafts import add_smirk_motion
+from faceloom.curation.extraction.drafts import add_smirk_motion
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
 from faceloom.curation.overlays.text_networks import TextFinder
@@ -293,7 +293,7 @@ def cut_samples(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSe
     pipeline = make_pipeline(clip, tools, StepClock(), "sample_video.preset=ultrafast", *overrides)
     selection = pipeline.select_windows(probe(clip.path))
     assert selection.chosen, selection.rejected
-    return selection, [pipeline.cut(chosen, StepClock()).meta for chosen in selection.chosen]
+    return selection, [pipeline.extract(chosen, StepClock()).meta for chosen in selection.chosen]
 
 
 def test_each_part_of_a_clip_is_judged_at_its_own_size(tmp_path: Path, man: np.ndarray, tools: FaceTools) -> None:

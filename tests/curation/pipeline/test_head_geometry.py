@@ -100,7 +100,7 @@ def get_statistics(pipeline):
 
 
 def cut_sample(pipeline):
-    draft = pipeline.cut(pipeline.selection.chosen[0], StepClock())
+    draft = pipeline.extract(pipeline.selection.chosen[0], StepClock())
     return {name: decode_field(name, data) for name, data in draft.fields.items()} | {"meta.json": draft.meta}
 
 

@@ -13,9 +13,9 @@ import numpy as np
 import pytest
 
 from faceloom.curation import run
-from faceloom.curation.cutting import drafts, finish
-from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.execution import workers
+from faceloom.curation.extraction import drafts, finish
+from faceloom.curation.extraction.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.face_tokens.encoder import PatchTokens
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip

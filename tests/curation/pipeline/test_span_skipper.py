@@ -80,7 +80,7 @@ def film(tmp_path):
 def select(tools):
     def select(clip, *more, earlier=None, cuts=()):
         store = AnalysisStore(clip.clip_id, "a", earlier)
-        pipeline = VideoPipeline(clip, tools, settings(*more), StepClock(), store, cuts=cuts)
+        pipeline = VideoPipeline(clip, tools, settings(*more), StepClock(), store, trims=cuts)
         return pipeline.select_windows(probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
 
     return select
@@ -175,12 +175,12 @@ def test_samples_beside_skipped_spans_are_cut_from_the_cache(film, tools, talk):
     pipelines = [VideoPipeline(clip, tools, settings(), StepClock()) for _ in range(2)]
     selection = pipelines[0].select_windows(probe(clip.path, salvage=True))
     with patch.object(FrameReader, "decode_frames", side_effect=AssertionError):
-        drafts = [pipelines[0].cut(chosen, StepClock()) for chosen in selection.chosen]
+        drafts = [pipelines[0].extract(chosen, StepClock()) for chosen in selection.chosen]
     with patch.object(VideoPipeline, "_look_for_faces", return_value=None):
         reference = pipelines[1].select_windows(probe(clip.path, salvage=True))
     assert len({chosen.face_track.segment for chosen in selection.chosen}) == 2
     assert [draft.fields for draft in drafts] == [
-        pipelines[1].cut(chosen, StepClock()).fields for chosen in reference.chosen
+        pipelines[1].extract(chosen, StepClock()).fields for chosen in reference.chosen
     ]
 
 
@@ -224,7 +224,7 @@ def test_a_reviewers_cut_in_skipped_time_is_made_as_without_skipping(film, selec
     place = FaceSpan(dataset="set", source="a", t0_s=1, t1_s=3, face=first.stretches[0].face)
     cuts = [ReviewDecision(action="cut", of="stretch", places=(place,))]
     (updated, updated_tables), (reference, _) = select(clip, earlier=tables, cuts=cuts), select_all(clip, cuts=cuts)
-    assert updated.tried_cuts == {cuts[0].id: None}
+    assert updated.tried_trims == {cuts[0].id: None}
     assert (samples(updated), outcomes(updated)) == (samples(reference), outcomes(reference))
     assert 4 < skipped_s(updated_tables) < 6  # The scenery is still skipped.
     assert _reselect_clip(clip, updated_tables, settings(), cuts).stretches == updated.stretches

@@ -2,11 +2,11 @@
 
 import pytest
 
-from faceloom.curation.selection.cut_bounds import find_cut_bounds, fit_crop, snap_cut
+from faceloom.curation.selection.trim_bounds import find_trim_bounds, fit_crop, snap_trim
 from faceloom.errors import UserError
-from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.decisions.trims import read_trims
 from faceloom.takedown.findings import Request
 from tests.lean import lean
 from tests.shards.casts import Role, cast, scene
@@ -37,23 +37,23 @@ def cut(row, t0_s, t1_s, **more):
 @pytest.mark.parametrize(("given", "snapped"), [((1, 5), (1, 4)), ((1, 11), (1, 6)), ((11, 12), (9, 12))])
 def test_a_cut_gets_a_length_of_the_trainer_within_its_face_track(tmp_path, samples, given, snapped):
     wish = cut(samples[0], *given)
-    assert snap_cut(wish, find_cut_bounds(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
+    assert snap_trim(wish, find_trim_bounds(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
 
 
 @pytest.mark.parametrize(("span", "reason"), [((0, 4), "too short for a sample of 80"), ((6, 11), "not found")])
 def test_what_cannot_be_cut_is_refused(tmp_path, samples, span, reason):
     with pytest.raises(UserError, match=reason):
-        find_cut_bounds(tmp_path, cut(samples[-1], *span).places[0], with_lengths(80))
+        find_trim_bounds(tmp_path, cut(samples[-1], *span).places[0], with_lengths(80))
 
 
 def test_a_takedown_erases_cuts_and_bars_the_video(tmp_path, samples):
     other = saved(tmp_path, cut(samples[0], 0, 3))
     saved(tmp_path, cut(samples[-1], 0, 3))
     saved(tmp_path, cut(samples[-1] | {"face": None}, 0, 3))
-    assert len(read_cuts(tmp_path, read_decisions(tmp_path)).waiting) == 3
+    assert len(read_trims(tmp_path, read_decisions(tmp_path)).waiting) == 3
     take([tmp_path], Request(tracks=[samples[-1]["clip_id"]]))
     assert read_decisions(tmp_path) == [other]
-    cuts = read_cuts(tmp_path, [other])
+    cuts = read_trims(tmp_path, [other])
     assert not cuts.outdated
     assert "taken down" in cuts.refused[other.id]
 

@@ -1,4 +1,4 @@
-"""Locate the face in a landmark drawing, and cut aligned views of it for the preview model.
+"""Locate the face in a landmark drawing, and crop aligned views of it for the preview model.
 
 A view shows the upright face from the brows to the chin, in a fixed size, whatever the framing. The face is located
 from the colours of the drawn lines alone.
@@ -130,7 +130,7 @@ def draw_face_view(face: DrawnFace) -> np.ndarray:
 
 
 def crop_face_view(image: np.ndarray, face: DrawnFace) -> np.ndarray:
-    """Cut the view of a face, ``[*VIEW_SIZE, 3]``, from a float32 image ``[H, W, 3]``."""
+    """Crop the view of a face, ``[*VIEW_SIZE, 3]``, from a float32 image ``[H, W, 3]``."""
     flags = cv2.INTER_CUBIC | cv2.WARP_INVERSE_MAP
     return np.asarray(cv2.warpAffine(image, face.matrix, VIEW_SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE))
 

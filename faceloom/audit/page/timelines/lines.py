@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 _TIME_TOLERANCE_S = 0.05
-"""Times that differ by no more than this count as equal, because videos are cut at arbitrary times but stretches at
+"""Times that differ by no more than this count as equal, because videos are split at arbitrary times but stretches at
 frames.
 """
 MAX_OWN_LINES = 12

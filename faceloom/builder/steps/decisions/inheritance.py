@@ -169,8 +169,8 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
     if not (replaced := read_replaced(earlier)):
         return decisions
 
-    # ``people`` has one row per face track, with its person. A replaced sample is *outdated* unless it was merely cut
-    # again from the same footage.
+    # ``people`` has one row per face track, with its person. A replaced sample is *outdated* unless it was merely
+    # retrimmed from the same footage.
     people = read_people(earlier)
     outdated_sample_ids = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
     face_tracks = FaceSpanIndex(people)

@@ -1,9 +1,9 @@
-"""Cut a build's exported clips inside the face worker, from frames that it has decoded anyway.
+"""Extract a build's exported clips inside the face worker, from frames that it has decoded anyway.
 
-The result, a precut, waits in the dataset until the export takes it.
+The result, an early clip, waits in the dataset until the export takes it.
 
-The *face worker* is the process that analyses a video and cuts its samples. ``shapes.config`` is the dataset's
-configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``.
+The *face worker* is the process that analyses a video and extracts its samples. ``shapes.config`` is the dataset's
+configuration. The methods and private attributes that ``_DraftExtractor`` does not define are those of ``ClipExtractor``.
 """
 
 from contextlib import closing
@@ -11,14 +11,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.curation.clock import StepClock
-from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.clips.audio import read_audio_track
-from faceloom.exports.clips.cutter import ClipCutter
+from faceloom.exports.clips.early_clips import EarlyClip, store_early_clip
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
-from faceloom.exports.clips.precuts import Precut, store_precut
 from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.targets.frames import Lengths
@@ -31,17 +31,17 @@ from faceloom.video.probe import Probe
 
 
 @dataclass
-class Precutter:
-    """Cuts and stores the precuts for one export.
+class EarlyExtractor:
+    """Extracts and stores the early clips for one export.
 
-    A failure to cut or to store a precut is ignored, because the export cuts whatever is missing.
+    A failure to extract or to store an early clip is ignored, because the export extracts whatever is missing.
 
     Attributes:
         root: The dataset's folder.
         target: The trainer and model of the export.
         lengths: The frame counts that a clip may have.
         shapes: The export's crop settings.
-        _can_store: False once storing has failed, which turns precutting off.
+        _can_store: False once storing has failed, which turns early extraction off.
     """
 
     root: str
@@ -50,10 +50,10 @@ class Precutter:
     shapes: ExportCrops
     _can_store: bool = True
 
-    def cut(
+    def extract(
         self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
     ) -> Draft:
-        """Return the draft with its serialised precut attached, or unchanged if no precut was made.
+        """Return the draft with its serialised early clip attached, or unchanged if no early clip was made.
 
         Args:
             sources: The cache in which the video is open.
@@ -66,57 +66,58 @@ class Precutter:
             return draft
         with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as local_attempts:
             try:
-                precut = _DraftCutter(self, str(local_attempts.scratch.folder)).cut_draft(
+                early_clip = _DraftExtractor(self, str(local_attempts.scratch.folder)).extract_draft(
                     clip, sources, draft, probed, reader
                 )
-                return replace(draft, precut=precut.to_bytes())
+                return replace(draft, early_clip=early_clip.to_bytes())
             except Exception:  # The export will hit the same error, and record it as the clip's outcome.
                 return draft
 
     def store(self, draft: Draft, checksum: str | None) -> Draft:
-        """Write the draft's precut into the dataset, if it has one, and return the draft without it.
+        """Write the draft's early clip into the dataset, if it has one, and return the draft without it.
 
         Args:
             checksum: The ``file_checksum`` of the draft's source.
         """
-        if draft.precut is not None and self._can_store:
-            # This cutter only computes the path, so its output folder does not matter.
-            path = _DraftCutter(self, ".").locate(draft, checksum)
+        if draft.early_clip is not None and self._can_store:
+            # This extractor only computes the path, so its output folder does not matter.
+            path = _DraftExtractor(self, ".").locate(draft, checksum)
             try:
                 with attempts(self.shapes.config.storage):
-                    store_precut(path, draft.precut)
+                    store_early_clip(path, draft.early_clip)
             except OSError, UserError:
                 self._can_store = (
                     False  # Waiting for the storage for every sample would make videos miss their deadline.
                 )
-        return replace(draft, precut=None)
+        return replace(draft, early_clip=None)
 
 
-class _DraftCutter(ClipCutter):
-    """A cutter that works on a draft instead of a stored sample, and writes its files into the folder ``out``.
+class _DraftExtractor(ClipExtractor):
+    """An extractor that works on a draft instead of a stored sample, and writes its files into the folder ``out``.
 
-    It reuses the steps of :class:`ClipCutter`, so that the files have the same bytes as those that the export would cut.
+    It reuses the steps of :class:`ClipExtractor`, so that the files have the same bytes as those that the export would
+    extract.
     """
 
-    def __init__(self, precutter: Precutter, out: str) -> None:
-        config = precutter.shapes.config
+    def __init__(self, early_extractor: EarlyExtractor, out: str) -> None:
+        config = early_extractor.shapes.config
 
-        # The empty table offers no earlier files to copy, but makes the cutter compute the cache key and the checksums.
+        # The empty table offers no earlier files to copy, but makes the extractor compute the cache key and the checksums.
         super().__init__(
-            precutter.root,
+            early_extractor.root,
             out,
-            precutter.target,
-            precutter.lengths,
+            early_extractor.target,
+            early_extractor.lengths,
             config.storage,
-            precutter.shapes,
+            early_extractor.shapes,
             REUSABLE_FILES_SCHEMA.empty_table(),
-            config.video.max_repeated_share,  # It must equal the export's, because it is part of a precut's name.
+            config.video.max_repeated_share,  # It must equal the export's, because it is part of an early clip's name.
         )
 
-    def cut_draft(
+    def extract_draft(
         self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
-    ) -> Precut:
-        """Cut a draft's exported clip, and return its files. Any error that would keep the clip from being exported is
+    ) -> EarlyClip:
+        """Extract a draft's exported clip, and return its files. Any error that would keep the clip from being exported is
         raised.
 
         Args:
@@ -138,11 +139,13 @@ class _DraftCutter(ClipCutter):
         checksums = self.videos.write(spec, read_audio_track(spec, self.target), sources)
         assert checksums is not None
         landmark_files = {part: self.output_path(part, kept_sample).read_bytes() for part in self.videos.measured}
-        return Precut(self.output_path("video", kept_sample).read_bytes(), checksums.key, spec.frames, landmark_files)
+        return EarlyClip(
+            self.output_path("video", kept_sample).read_bytes(), checksums.key, spec.frames, landmark_files
+        )
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
-        """Return the path at which the export will look for the draft's precut."""
-        return self.precut_path(draft.meta, checksum)
+        """Return the path at which the export will look for the draft's early clip."""
+        return self.early_clip_path(draft.meta, checksum)
 
 
 def _decodes_same_pixels(worker_probe: Probe, export_probe: Probe) -> bool:

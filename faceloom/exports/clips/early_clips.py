@@ -1,7 +1,7 @@
-"""Store and retrieve precuts, the clips that a build's face workers cut early, while they had the frames in memory.
+"""Store and retrieve early clips, the clips that a build's face workers extracted while they had the frames in memory.
 
-Precuts wait in the dataset until the export takes them. They are only a cache: each is named after a hash of everything
-that it depends on, and a clip without an intact precut is cut from its source.
+Early clips wait in the dataset until the export takes them. They are only a cache: each is named after a hash of everything
+that it depends on, and a missing or damaged one is extracted again from its source.
 
 Next to each video is a *note*, a small file with its checksum. So the video needs no header, and can simply be renamed,
 or copied within S3.
@@ -27,7 +27,7 @@ from faceloom.exports.s3 import copy_unchanged, is_s3, remove_many, write_video
 from faceloom.exports.targets.target import ClipPart, Target
 from faceloom.host.files import sync_folder
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.dataset import PRECUT_FOLDER, DatasetRecord
+from faceloom.shards.dataset import EARLY_CLIPS_FOLDER, DatasetRecord
 from faceloom.shards.schema import TOKENS_FROM_KEY
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
@@ -40,16 +40,18 @@ from faceloom.storage.whole_files import (
 )
 
 _KEYS_ADDED_AFTER_DRAFT = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", TOKENS_FROM_KEY}
-"""The keys of ``meta`` that may differ between a draft and its finished sample. They must not affect a precut's name."""
+"""The keys of ``meta`` that may differ between a draft and its finished sample. They must not affect an early clip's name."""
 _SUBFOLDER_DIGITS = 2
-"""The number of leading digits of a precut's name that form its subfolder. One task can list and empty such a subfolder."""
+"""The number of leading digits of an early clip's name that form its subfolder. One task can list and empty such a
+subfolder.
+"""
 _BLOCKS_PER_TASK = 32
 """The clean-up uses one task for this many blocks in the dataset."""
 
 
 @dataclass(frozen=True)
-class Precut:
-    """A precut in memory, which has passed the export's checks.
+class EarlyClip:
+    """An early clip in memory, which has passed the export's checks.
 
     Attributes:
         video: The encoded MP4.
@@ -64,7 +66,7 @@ class Precut:
     """The files that are made from the clip's landmarks, keyed by their part."""
 
     def to_bytes(self) -> bytes:
-        """Serialise the precut as a JSON header line, followed by the landmark files and then the video.
+        """Serialise the early clip as a JSON header line, followed by the landmark files and then the video.
 
         The header is ``[key, frames, [part, size], ...]``, with the size in bytes of each landmark file.
         """
@@ -72,15 +74,15 @@ class Precut:
         return b"".join([header.encode(), b"\n", *self.landmark_files.values(), self.video])
 
 
-def store_precut(path: Path, precut: bytes) -> None:
-    """Write a precut's files, and then its note.
+def store_early_clip(path: Path, early_clip: bytes) -> None:
+    """Write an early clip's files, and then its note.
 
-    The note is a JSON list of the fields of :class:`StoredPrecut` after ``path``, in their order. ``landmark_files`` is
+    The note is a JSON list of the fields of :class:`StoredEarlyClip` after ``path``, in their order. ``landmark_files`` is
     omitted if there are none. A line with the SHA-256 of that JSON comes before it.
 
     Args:
-        path: The path of the video, from :func:`precut_path`.
-        precut: The result of :meth:`Precut.to_bytes`.
+        path: The path of the video, from :func:`early_clip_path`.
+        early_clip: The result of :meth:`EarlyClip.to_bytes`.
     """
 
     def write_file(file: Path, data: bytes) -> tuple[str, str | None]:
@@ -90,7 +92,7 @@ def store_precut(path: Path, precut: bytes) -> None:
         write_atomic(file, data)
         return compute_sha256(data), None
 
-    stream = io.BytesIO(precut)
+    stream = io.BytesIO(early_clip)
     key, frames, *part_sizes = json.loads(stream.readline())
     make_folder(path.parent)
     other_checksums = {part: write_file(path.with_suffix(f".{part}"), stream.read(size)) for part, size in part_sizes}
@@ -101,8 +103,8 @@ def store_precut(path: Path, precut: bytes) -> None:
 
 
 @dataclass(frozen=True)
-class StoredPrecut:
-    """A stored precut, as its note describes it.
+class StoredEarlyClip:
+    """A stored early clip, as its note describes it.
 
     Attributes:
         path: The path of the video.
@@ -119,13 +121,13 @@ class StoredPrecut:
     """The SHA-256 and the ETag of each landmark file next to the video, keyed by its part."""
 
     @classmethod
-    def find(cls, path: Path) -> "StoredPrecut | None":
-        """Return the precut at ``path``, or None if its note is missing or damaged."""
+    def find(cls, path: Path) -> "StoredEarlyClip | None":
+        """Return the early clip at ``path``, or None if its note is missing or damaged."""
         note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
 
     def place_all_files(self, locate: Callable[[ClipPart], Path]) -> ClipFileChecksums | None:
-        """Move or copy all of the precut's files into the export, and return their checksums.
+        """Move or copy all of the early clip's files into the export, and return their checksums.
 
         If one is lost or damaged, the files that were already placed are removed again, and None is returned.
 
@@ -134,11 +136,11 @@ class StoredPrecut:
         """
         files: dict[ClipPart, tuple[str, str | None]] = {**self.landmark_files, "video": (self.sha256, self.etag)}
 
-        # `place_video` works for any file, so each one is placed as a precut of its own.
+        # `place_video` works for any file, so each one is placed as an early clip of its own.
         for num_placed, (part, sha256_and_etag) in enumerate(files.items()):
-            if not StoredPrecut(self.path.with_suffix(f".{part}"), self.key, self.frames, *sha256_and_etag).place_video(
-                locate(part)
-            ):
+            if not StoredEarlyClip(
+                self.path.with_suffix(f".{part}"), self.key, self.frames, *sha256_and_etag
+            ).place_video(locate(part)):
                 remove_many([*map(locate, files)][:num_placed])
                 return None
         return ClipFileChecksums(self.key, {part: sha256 for part, (sha256, _) in files.items()}, copied=False)
@@ -164,9 +166,9 @@ class StoredPrecut:
         return True
 
 
-def remove_precuts(paths: Sequence[Path], other_parts: Sequence[ClipPart] = ()) -> None:
-    """Delete these precuts' videos, landmark files and notes. After an ``OSError``, the rest is left to
-    :func:`remove_leftover_precuts`.
+def remove_early_clips(paths: Sequence[Path], other_parts: Sequence[ClipPart] = ()) -> None:
+    """Delete these early clips' videos, landmark files and notes. After an ``OSError``, the rest is left to
+    :func:`remove_leftover_early_clips`.
     """
     with suppress(OSError):
         remove_many(
@@ -174,11 +176,11 @@ def remove_precuts(paths: Sequence[Path], other_parts: Sequence[ClipPart] = ()) 
         )
 
 
-def remove_leftover_precuts(root: Path) -> None:
-    """Delete all precuts that remain in the dataset at ``root``. For a large dataset, the work is spread over several
+def remove_leftover_early_clips(root: Path) -> None:
+    """Delete all early clips that remain in the dataset at ``root``. For a large dataset, the work is spread over several
     tasks.
     """
-    folder = root.absolute() / PRECUT_FOLDER
+    folder = root.absolute() / EARLY_CLIPS_FOLDER
     if (is_remote(folder) or not folder.is_symlink()) and (names := sorted(file_names(folder))):
         num_tasks = min(len(names), max(1, DatasetRecord.load(root).manifest.blocks // _BLOCKS_PER_TASK))
         list(map_tasks(partial(_remove_entries, folder), [names[index::num_tasks] for index in range(num_tasks)], None))
@@ -187,7 +189,7 @@ def remove_leftover_precuts(root: Path) -> None:
 
 
 def _remove_entries(folder: Path, names: Sequence[str]) -> None:
-    """Delete these subfolders of the precut folder, with everything in them."""
+    """Delete these subfolders of the early clip folder, with everything in them."""
     for name in names:
         if is_remote(folder):
             remove_many(files_below(folder / name))
@@ -207,12 +209,12 @@ def _read_sealed(path: Path) -> bytes | None:
 
 
 def _locate_note(path: Path) -> Path:
-    """Return the path of the note that belongs to a precut's video."""
+    """Return the path of the note that belongs to an early clip's video."""
     return path.with_suffix(".note")
 
 
-def can_precut(target: Target, shapes: ExportCrops | None) -> bool:
-    """Return whether an export's clips can be precut completely.
+def can_extract_early(target: Target, shapes: ExportCrops | None) -> bool:
+    """Return whether an export's clips can be completely extracted early.
 
     That requires the crops that curation chose, and a trainer that needs only the video, a plain caption and files made
     from landmarks. A crop that follows the face is not among the curated ones.
@@ -221,9 +223,9 @@ def can_precut(target: Target, shapes: ExportCrops | None) -> bool:
     return has_curated_crops and target.parts - MEASURED <= {"video", "caption"} and not target.one_folder
 
 
-def can_precut_videos(target: Target, shapes: ExportCrops | None) -> bool:
-    """Return whether clips with landmarks can be precut except for their reference image, which an export worker then
-    adds.
+def can_extract_videos_early(target: Target, shapes: ExportCrops | None) -> bool:
+    """Return whether clips with landmarks can be extracted early except for their reference image, which an export
+    worker then adds.
     """
     has_curated_crops = shapes is not None and shapes.matches_curation
     return (
@@ -233,8 +235,8 @@ def can_precut_videos(target: Target, shapes: ExportCrops | None) -> bool:
     )
 
 
-def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:
-    """Return the path of a clip's precut video. It is the same for a draft and for its finished sample.
+def early_clip_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:
+    """Return the path of an early clip's video. It is the same for a draft and for its finished sample.
 
     Args:
         root: The dataset's folder.
@@ -244,4 +246,4 @@ def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, optio
     """
     draft_meta = {name: value for name, value in meta.items() if name not in _KEYS_ADDED_AFTER_DRAFT}
     name = make_cache_key([draft_meta, checksum, options])
-    return root / f"{PRECUT_FOLDER}/{name[:_SUBFOLDER_DIGITS]}/{name}.video"
+    return root / f"{EARLY_CLIPS_FOLDER}/{name[:_SUBFOLDER_DIGITS]}/{name}.video"

@@ -1,7 +1,7 @@
-"""Preserve the captions of samples whose segment is curated again because of a reviewer's cut.
+"""Preserve the captions of samples whose segment is curated again because of a reviewer's trim.
 
-Applying a cut gives all samples of the segment new ids, so their captions are found by face track and time instead. The
-ledger's column ``lane`` is the number of a face track within its shot, and :data:`CUT_COLUMN` holds the id of the cut
+Applying a trim gives all samples of the segment new ids, so their captions are found by face track and time instead. The
+ledger's column ``lane`` is the number of a face track within its shot, and :data:`TRIM_COLUMN` holds the id of the trim
 that made a sample, if any.
 """
 
@@ -17,14 +17,14 @@ import pyarrow.compute as pc
 from faceloom.captions.prompts.in_writer import caption_sample
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.curation import ledger
-from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.block_writer import BlockCaptioning, CaptionFunction
+from faceloom.curation.extraction.shared_tokens import EncodedFields
 from faceloom.record_types import RowDict
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
-from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
+from faceloom.shards.decisions.origins import get_trim_origin, is_at_origin
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN
 from faceloom.shards.side_tables.analysis import VideoTables
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import Caption, StoredCaptions, by_clip
@@ -32,7 +32,7 @@ from faceloom.shards.side_tables.prompts import read_prompts
 
 _FACE_TRACK_COLUMNS = ("dataset", "source_key", "lane")
 """The columns that, together with a time, identify a face track."""
-_COLUMNS = [*_FACE_TRACK_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
+_COLUMNS = [*_FACE_TRACK_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", TRIM_COLUMN]
 _CaptionsByFaceTrack = Mapping[tuple[object, ...], Sequence[tuple[RowDict, Caption]]]
 """The earlier samples and their captions, oldest first, keyed by the values of :data:`_FACE_TRACK_COLUMNS`."""
 
@@ -44,8 +44,8 @@ def carry_captions(dataset: Path, segments: Sequence[RowDict], clip_format: Clip
         segments: The ledger rows of the segments that are curated again.
         clip_format: Is used to generate a caption for a sample that has no earlier one.
     """
-    # Also read the blocks that earlier cuts replaced. A sample that an undo brings back has its caption there.
-    blocks = sorted(read_replaced(dataset).recut_blocks.union(row["part"] for row in segments))
+    # Also read the blocks that earlier trims replaced. A sample that an undo brings back has its caption there.
+    blocks = sorted(read_replaced(dataset).retrimmed_blocks.union(row["part"] for row in segments))
     source_keys = pa.array({row["source_key"] for row in segments})
     earlier_captions = defaultdict(list)
     for rows, stored_captions in zip(
@@ -60,11 +60,11 @@ def carry_captions(dataset: Path, segments: Sequence[RowDict], clip_format: Clip
     prompts = read_prompts(dataset)
     describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
 
-    # Undone cuts are included, because earlier samples may come from them.
-    cuts = {decision.id: decision for decision in read_decisions(dataset) if decision.action == "cut"}
+    # Undone trims are included, because earlier samples may come from them.
+    trims = {decision.id: decision for decision in read_decisions(dataset) if decision.action == "cut"}
 
     # The empty tuple says that no block is exempt from captioning.
-    return BlockCaptioning(partial(_find_caption, earlier_captions, cuts, describe), ())
+    return BlockCaptioning(partial(_find_caption, earlier_captions, trims, describe), ())
 
 
 def _with_sample_time(row: RowDict) -> RowDict:
@@ -78,7 +78,7 @@ def _with_sample_time(row: RowDict) -> RowDict:
 
 def _find_caption(
     earlier_captions: _CaptionsByFaceTrack,
-    cuts: Mapping[str, ReviewDecision],
+    trims: Mapping[str, ReviewDecision],
     describe: CaptionFunction | None,
     decision: ledger.Decision,
     fields: EncodedFields,
@@ -87,16 +87,16 @@ def _find_caption(
     """Return the caption for a new sample, preferably one that it had under an earlier id.
 
     If its latest caption is the user's, that is kept wherever the sample has moved. Any other caption is kept only if
-    the sample had it with the same cut, or with none, because it describes one crop and time.
+    the sample had it with the same trim, or with none, because it describes one crop and time.
 
     Args:
-        cuts: All cuts by id.
+        trims: All trims by id.
         describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
         decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
         fields: The sample's encoded fields, for ``describe``.
         analysis: Returns the stored analysis of the sample's segment, for ``describe``.
     """
-    # A sample that was copied over the cut, instead of being made again, names the stored sample in
+    # A sample that was copied over the trim, instead of being made again, names the stored sample in
     # ``copied_from``. Look that up by its id, because the copy may have another face track number.
     if (origin := decision.copied_from) is not None:
         for old_row, caption in chain.from_iterable(earlier_captions.values()):
@@ -113,10 +113,10 @@ def _find_caption(
     for old_row, caption in candidates:
         if old_row.get("file_checksum") not in (None, new_row["file_checksum"]):
             continue
-        if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN) and old_row["t0_s"] <= middle_s < old_row["t1_s"]:
+        if old_row.get(TRIM_COLUMN) == new_row.get(TRIM_COLUMN) and old_row["t0_s"] <= middle_s < old_row["t1_s"]:
             return caption
 
-        if is_latest and _is_same_sample(old_row, new_row, cuts):
+        if is_latest and _is_same_sample(old_row, new_row, trims):
             # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
             # sample's statistics.
             if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
@@ -125,19 +125,21 @@ def _find_caption(
     return describe(decision, fields, analysis) if describe else None
 
 
-def _is_same_sample(old_row: RowDict, new_row: RowDict, cuts: Mapping[str, ReviewDecision]) -> bool:
-    """Return whether two rows of one face track are versions of one sample, by their origins (their spans before any cut)."""
+def _is_same_sample(old_row: RowDict, new_row: RowDict, trims: Mapping[str, ReviewDecision]) -> bool:
+    """Return whether two rows of one face track are versions of one sample, by their origins (their spans before any
+    trim).
+    """
 
     def get_origin(row: RowDict) -> tuple[float, float]:
-        cut = cuts.get(row.get(CUT_COLUMN) or "")
-        return get_cut_origin(cut, row["source_key"]) if cut else (row["t0_s"], row["t1_s"])
+        trim = trims.get(row.get(TRIM_COLUMN) or "")
+        return get_trim_origin(trim, row["source_key"]) if trim else (row["t0_s"], row["t1_s"])
 
-    cut = cuts.get(new_row.get(CUT_COLUMN) or "")
-    if cut is None or cut.places[0].origin_s:
+    trim = trims.get(new_row.get(TRIM_COLUMN) or "")
+    if trim is None or trim.places[0].origin_s:
         return is_at_origin(get_origin(old_row), get_origin(new_row))
 
-    # This cut has no stored origin. Its ``others`` hold the span that the replaced sample had when the reviewer cut it.
+    # This trim has no stored origin. Its ``others`` hold the span that the replaced sample had when the reviewer trimmed it.
     # If it has no ``others``, the new sample's own span is used instead. The old row is the same sample if it contains
     # the middle of that span.
-    t0_s, t1_s = get_origin(new_row) if cut.others else (new_row["t0_s"], new_row["t1_s"])
+    t0_s, t1_s = get_origin(new_row) if trim.others else (new_row["t0_s"], new_row["t1_s"])
     return bool(old_row["t0_s"] <= (t0_s + t1_s) / 2 < old_row["t1_s"])

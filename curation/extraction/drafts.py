@@ -1,4 +1,4 @@
-"""Cut a selected window into a draft: crop and encode its frames and landmarks, and record where they came from.
+"""Extract a selected window as a draft: crop and encode its frames and landmarks, and record where they came from.
 
 A sample always has 49 frames: a shorter window is padded with its last frame, and of a longer one only the beginning is
 used. SMIRK is an optional model that estimates 3D face parameters.
@@ -24,7 +24,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import to_sample_crop
 from faceloom.curation.crop.planes import FrameCropper, Picture
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.cutting.videos import SampleVideoCache
+from faceloom.curation.extraction.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.selection.candidates import Candidate
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Draft:
-    """A sample that has been cut and encoded, but has no optical flow or face tokens yet.
+    """A sample that has been cropped and encoded, but has no optical flow or face tokens yet.
 
     Attributes:
         fields: The encoded fields so far, by file name.
@@ -58,8 +58,8 @@ class Draft:
     meta: dict[str, Any]
     reusable_fields: Mapping[str, bytes] = field(default_factory=dict)
     """If the video was reused from a sample of an earlier build, the fields of that sample that may be reused."""
-    precut: bytes | None = None
-    """The clip that was cut for the export, until the face worker has stored it."""
+    early_clip: bytes | None = None
+    """The clip that was extracted for the export, until the face worker has stored it."""
     is_finished: bool = False
     """Whether this is a copy of a stored sample, to which nothing is to be added."""
 
@@ -68,7 +68,7 @@ Export = Callable[[Draft, Probe, FrameReader, StepClock], Draft]
 """A function that returns a draft with its exported clip added, while the frames are in memory. It has no other effect."""
 
 
-def cut_draft(
+def extract_draft(
     clip: Clip,
     window: Candidate,
     reader: FrameReader,
@@ -282,7 +282,7 @@ def _assemble_draft(
         if reason := describe_other_voice(window.longer.statistics):
             meta["longer"]["other_voice"] = reason
 
-    # The remaining entries describe the longer window if there is one, since exports may cut all of it.
+    # The remaining entries describe the longer window if there is one, since exports may extract all of it.
     full_window = window.longer or window
     if config.export.frames:
         # If the window is the whole manifest entry, the source may have frames after the last sampled one, which an

@@ -23,7 +23,7 @@ import numpy as np
 
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.face_tokens.encoder import (
     FaceEncoder,
     align_face,
@@ -171,7 +171,7 @@ def finish(
     """Add flow, the aligned face, its tokens and the reference frame to a draft, and return all its encoded fields.
 
     Fields of an earlier build's sample with the same video are reused where they still apply. Face tokens that the
-    draft borrows from another sample are added later, by :mod:`faceloom.curation.cutting.shared_tokens`.
+    draft borrows from another sample are added later, by :mod:`faceloom.curation.extraction.shared_tokens`.
 
     Args:
         statistics: The sample's statistics. Those of the flow are added to it in place.

@@ -1,6 +1,6 @@
-"""Snap a reviewer's manual cut to the lengths and sizes that a build allows, without opening the footage.
+"""Snap a reviewer's manual trim to the lengths and sizes that a build allows, without opening the footage.
 
-The available time is read from the stretches in the ledger row of the cut's *segment*, which here means its manifest
+The available time is read from the stretches in the ledger row of the trim's *segment*, which here means its manifest
 entry. A stretch names its face track in the column ``lane``, which is null if no face is known there.
 """
 
@@ -15,24 +15,24 @@ from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.record_types import RowDict, Size
-from faceloom.shards.decisions.cuts import SourceSegmentIndex
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.trims import SourceSegmentIndex
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-UNCUTTABLE_REASONS = {
+UNTRIMMABLE_REASONS = {
     "no_face": "no face was found here",
     "damaged": "the video is damaged here",
     "shot_too_short": "the shots here are shorter than the shortest sample",
     "too_short": "the video is shorter than the shortest sample",
 }
-"""The rules that make it impossible to cut a time span without a face track, each with the message for the reviewer."""
+"""The rules that make it impossible to trim a time span without a face track, each with the message for the reviewer."""
 _MIN_CROP_PX = 16
 """The minimum width and height of a crop, in source pixels."""
 
 
 @dataclass(frozen=True)
-class CutBounds:
-    """The time range, lengths and sizes that are available to a cut.
+class TrimBounds:
+    """The time range, lengths and sizes that are available to a trim.
 
     Attributes:
         t0_s: The earliest start, counted from the source's first frame.
@@ -49,8 +49,8 @@ class CutBounds:
     sizes: tuple[Size, ...]
 
     @classmethod
-    def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "CutBounds":
-        """Return the bounds for a cut within the time span ``[t0_s, t1_s)``.
+    def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "TrimBounds":
+        """Return the bounds for a trim within the time span ``[t0_s, t1_s)``.
 
         Args:
             whole: Whether the span is a whole segment. If it is not, an exported clip must end by the span's last
@@ -64,7 +64,7 @@ class CutBounds:
         # Footage that is too short for a full sample may be allowed a lower ``window.min_frames``.
         window = config.fit_to_take(t1_s - t0_s).window
 
-        # With ``export.frames``, the cut becomes a clip for another trainer, with one of those lengths at the export's
+        # With ``export.frames``, the trim becomes a clip for another trainer, with one of those lengths at the export's
         # frame rate. Otherwise it becomes a training sample, with any allowed window length at the rate of the
         # analysis.
         fps = export.fps if export.frames else config.video.fps
@@ -82,9 +82,9 @@ class CutBounds:
         return cls(t0_s, t1_s, fps, fitting_lengths, tuple(export.sizes) or ((WIDTH, HEIGHT),))
 
     def fit(self, place: FaceSpan) -> tuple[float, int]:
-        """Return the start time and the number of frames of the cut for ``place``.
+        """Return the start time and the number of frames of the trim for ``place``.
 
-        The length is the longest that fits into the place, or else the shortest. The start is moved to keep the cut
+        The length is the longest that fits into the place, or else the shortest. The start is moved to keep the trim
         within the bounds.
         """
         t0_s, t1_s = place.span_s
@@ -95,24 +95,24 @@ class CutBounds:
         return max(self.t0_s, min(t0_s, self.t1_s - frames / self.fps)), frames
 
 
-def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: int | None = None) -> CutBounds:
-    """Return the bounds for a cut: the extent of the face track at the midpoint of ``place``, within its segment.
+def find_trim_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: int | None = None) -> TrimBounds:
+    """Return the bounds for a trim: the extent of the face track at the midpoint of ``place``, within its segment.
 
     Args:
         root: The dataset's folder.
         block: The number of the block that holds the segment. Passing it saves searching the others.
 
     Raises:
-        UserError: If nothing can be cut there. The message gives the reason.
+        UserError: If nothing can be trimmed there. The message gives the reason.
     """
     # Find the segment's ledger row, and the index of the stretch that shows this face at the midpoint.
     row, index = SourceSegmentIndex(root, [place], None if block is None else [block]).find(place)
     stretches = row["stretches"]
     middle_stretch = row["stretches"][index]
     if middle_stretch["lane"] is None:
-        if middle_stretch["rule"] in UNCUTTABLE_REASONS:
-            raise UserError(UNCUTTABLE_REASONS[middle_stretch["rule"]])
-        return CutBounds.from_span(middle_stretch["t0_s"], middle_stretch["t1_s"], config)
+        if middle_stretch["rule"] in UNTRIMMABLE_REASONS:
+            raise UserError(UNTRIMMABLE_REASONS[middle_stretch["rule"]])
+        return TrimBounds.from_span(middle_stretch["t0_s"], middle_stretch["t1_s"], config)
 
     def is_same_face_track(stretch: RowDict) -> bool:
         return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
@@ -122,17 +122,17 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, block: 
     is_whole_segment = all(
         first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches
     )
-    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_segment)
+    return TrimBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_segment)
 
 
-def snap_cut(cut: ReviewDecision, bounds: CutBounds) -> ReviewDecision:
-    """Return a copy of ``cut`` whose time span is snapped to the bounds, and whose place no longer names a sample.
+def snap_trim(trim: ReviewDecision, bounds: TrimBounds) -> ReviewDecision:
+    """Return a copy of ``trim`` whose time span is snapped to the bounds, and whose place no longer names a sample.
 
     Its crop is fitted later, by :func:`fit_crop`.
     """
-    t0_s, frames = bounds.fit(cut.places[0])
+    t0_s, frames = bounds.fit(trim.places[0])
     times = {"t0_s": round(t0_s, 3), "t1_s": round(t0_s + frames / bounds.fps, 3), "sample": None}
-    return cut.model_copy(update={"places": (cut.places[0].model_copy(update=times),)})
+    return trim.model_copy(update={"places": (trim.places[0].model_copy(update=times),)})
 
 
 def fit_crop(box: Sequence[float], frame_size: Size, sizes: Sequence[Size]) -> CropWindow:

@@ -1,13 +1,13 @@
-"""Cut a clip for each sample of a dataset from its source video, at the frame rate and size that another model needs.
+"""Extract a clip for each sample of a dataset from its source video, at the frame rate and size that another model needs.
 
-An exported clip usually begins where its sample begins. One that is cut from a longer span around the sample
+An exported clip usually begins where its sample begins. One that is extracted from a longer span around the sample
 (``window.longer_s``) may begin earlier.
 
 Of a target, ``track`` is the sample rate and channel count of the video's audio (None for no audio). ``one_folder``
 marks the generic targets, whose caption file is JSON that also describes the clip.
 
 In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
-padding. In a :class:`ClipCutSpec`, ``frame_indices`` has the index of the source frame for each output frame.
+padding. In a :class:`ClipSpec`, ``frame_indices`` has the index of the source frame for each output frame.
 """
 
 import json
@@ -30,18 +30,23 @@ from faceloom.exports.checks.repeats import estimate_repeat_fraction
 from faceloom.exports.clips.audio import read_audio_track, write_sound, write_wav
 from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
 from faceloom.exports.clips.drivers import same_moments, window_around
+from faceloom.exports.clips.early_clips import (
+    StoredEarlyClip,
+    can_extract_videos_early,
+    early_clip_path,
+    remove_early_clips,
+)
 from faceloom.exports.clips.file_reuse import ClipFileChecksums
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED
 from faceloom.exports.clips.lip_sync import find_audio_delay_ms
 from faceloom.exports.clips.migrations import lacks_skeleton, track_skeleton
 from faceloom.exports.clips.poses import POSE_MODELS
-from faceloom.exports.clips.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
 from faceloom.exports.clips.recovery import (
     extract_own_reference_frame,
     read_set_aside_files,
 )
 from faceloom.exports.clips.reference_images import ReferenceImageWriter, write_image
-from faceloom.exports.clips.takes import ClipCutSpec, Cut, KeptSample
+from faceloom.exports.clips.takes import ClipSpec, Extraction, KeptSample
 from faceloom.exports.clips.videos import ClipVideoWriter
 from faceloom.exports.migrations.samples import align_meta_times
 from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_origins
@@ -72,8 +77,8 @@ from faceloom.video.probe import Probe
 from faceloom.weights.node_models import bring_to_node
 
 
-class ClipCutter:
-    """Cuts clips from their sources, and writes all the files that a target reads.
+class ClipExtractor:
+    """Extracts clips from their sources, and writes all the files that a target reads.
 
     Args:
         root: The dataset.
@@ -81,7 +86,7 @@ class ClipCutter:
         frames: The allowed numbers of trained frames. Each clip gets the largest that fits.
         shapes: The wanted sizes and framing. If None, each clip has the crop of its sample.
         earlier: The files of earlier exports, from which identical videos are copied instead of being encoded. Passing
-            a table, even an empty one, also records the checksums of the videos in each :class:`Cut`.
+            a table, even an empty one, also records the checksums of the videos in each :class:`Extraction`.
         max_repeated_share: A clip in which a larger fraction of the frames repeat is unfit. None disables this check.
         encoding: How the videos are compressed, unless ``shapes`` says so.
     """
@@ -115,7 +120,7 @@ class ClipCutter:
         self._drivers = LastSourceCache(storage)
         self._shapes = shapes
         self._earlier = earlier
-        bring_to_node(list_cutter_models(target, shapes))
+        bring_to_node(list_extractor_models(target, shapes))
 
         # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
@@ -125,25 +130,25 @@ class ClipCutter:
         self._reference_images = ReferenceImageWriter(self.root, target.fps, shapes, self._reference_extractor)
         self._duplicates = DuplicateSources(self.root)
 
-    def cut(self, kept: KeptSample) -> tuple[Cut, None]:
+    def extract(self, kept: KeptSample) -> tuple[Extraction, None]:
         """Write all files of a clip.
 
         Returns:
             The result, and None in place of the payload that the engine expects from a worker.
         """
         if kept.exclusion_reason:
-            return Cut(kept, exclusion_reason=kept.exclusion_reason), None
+            return Extraction(kept, exclusion_reason=kept.exclusion_reason), None
         file_names = self.target.list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
-                return self._cut(kept, file_names), None
+                return self._extract(kept, file_names), None
         finally:
             for name in file_names if is_remote(self._export) else ():
                 (self.out / name).unlink(missing_ok=True)
 
-    def _cut(self, kept_sample: KeptSample, file_names: list[str]) -> Cut:
+    def _extract(self, kept_sample: KeptSample, file_names: list[str]) -> Extraction:
         """Write a clip's files, and upload them if the export is remote. An exception becomes a failed or unfit
-        :class:`Cut`.
+        :class:`Extraction`.
 
         Args:
             file_names: The paths within the export of all files that the clip may have.
@@ -151,22 +156,22 @@ class ClipCutter:
         clock = StepClock()
         try:
             try:
-                cut = self._write_files(kept_sample, file_names, clock)
+                extraction = self._write_files(kept_sample, file_names, clock)
             finally:
                 self._discard_if_source_changed(file_names)
             with clock.step("upload"):
                 for name in file_names if is_remote(self._export) else ():
                     if (self.out / name).exists():
                         upload(self.out / name, self._export / name)
-            return cut
+            return extraction
         except UnfitError as error:
-            return Cut(kept_sample, exclusion_reason=str(error))
+            return Extraction(kept_sample, exclusion_reason=str(error))
         except Exception as error:
             is_clip_error = isinstance(error, VideoError | DamageError | FetchError)
             message = self.sources.scrub_message(message_of(error))
-            return Cut(kept_sample, Failure.of(error, clock.current, message, of_item=is_clip_error))
+            return Extraction(kept_sample, Failure.of(error, clock.current, message, of_item=is_clip_error))
 
-    def _write_files(self, kept_sample: KeptSample, file_names: list[str], clock: StepClock) -> Cut:
+    def _write_files(self, kept_sample: KeptSample, file_names: list[str], clock: StepClock) -> Extraction:
         """Write a clip's audio, videos, references and caption to the local output folder, and return the result.
 
         A clip that is set aside is restored from its own files, if they suffice, in two cases: its source cannot be
@@ -177,22 +182,22 @@ class ClipCutter:
             sample_meta = kept_sample.load_field(self.root, "meta.json")
         if kept_sample.set_aside_row and lacks_skeleton(self._export, target, kept_sample.clip_id):
             with clock.step("cut"):
-                if mended_cut := self._mend_from_set_aside(kept_sample, sample_meta):
-                    return mended_cut
+                if mended_extraction := self._mend_from_set_aside(kept_sample, sample_meta):
+                    return mended_extraction
         try:
-            spec = self._prepare_cut(kept_sample, sample_meta, clock)
+            spec = self._prepare_extraction(kept_sample, sample_meta, clock)
         except VideoError, FetchError:
-            if not (mended_cut := self._mend_from_set_aside(kept_sample, sample_meta)):
+            if not (mended_extraction := self._mend_from_set_aside(kept_sample, sample_meta)):
                 raise
-            return mended_cut
+            return mended_extraction
 
         kept_sample = judge_voices(kept_sample, spec.meta)
         for name in file_names:
             make_folder((self.out / name).parent)
         with clock.step("sound"):
             if delay_ms := find_audio_delay_ms(spec, target):
-                # Put the delay into the sample's metadata too. A precut is named after that metadata, so a precut that
-                # was made without this delay is then not found, and the clip is cut again.
+                # Put the delay into the sample's metadata too. An early clip is named after that metadata, so an early
+                # clip that was made without this delay is then not found, and the clip is extracted again.
                 shift = {"audio_moved_ms": delay_ms}
                 sample_meta = sample_meta | shift
                 spec = replace(spec, meta=spec.meta | shift)
@@ -204,7 +209,7 @@ class ClipCutter:
             if target.paired:
                 self._write_driver(spec, clock)
         with clock.step("cut"):
-            checksums = self._place_precut(kept_sample, sample_meta) or self.videos.write(
+            checksums = self._place_early_clip(kept_sample, sample_meta) or self.videos.write(
                 spec, audio_track, self.sources
             )
             origins: dict[Kind, ReferenceOrigin] = {}
@@ -220,9 +225,9 @@ class ClipCutter:
             if details and "landmarks" in target.parts:
                 details |= POSE_TAGS
             write_caption(self.out, target, kept_sample, details)
-        return Cut(kept_sample, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
+        return Extraction(kept_sample, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
-    def _mend_from_set_aside(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> Cut | None:
+    def _mend_from_set_aside(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> Extraction | None:
         """Restore a set-aside clip without its source: reuse its own files, and give it new references, a new prompt,
         and its skeleton if it has never had one.
 
@@ -280,32 +285,34 @@ class ClipCutter:
             replace_origins(set_aside_files.get(target.file("caption", kept_sample.clip_id), b"{}"), origins)
         )
         write_caption(self.out, target, prompted_clip, details | {"caption": prompted_clip.caption})
-        return Cut(prompted_clip, None, None, size, None, frames, origins, kept_sample.caption)
+        return Extraction(prompted_clip, None, None, size, None, frames, origins, kept_sample.caption)
 
-    def _place_precut(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
-        """Move the files of a clip's precut into the export, and return their checksums.
+    def _place_early_clip(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
+        """Move the files of a sample's early clip into the export, and return their checksums.
 
-        Returns None if there is no intact precut, or if this export cannot use precuts. A precut that is found is
-        removed from the dataset, even if its files turn out to be damaged. Only a build's export, which records
-        checksums, may use precuts.
+        Returns None if there is no intact early clip, or if this export cannot use early clips. An early clip that is
+        found is removed from the dataset, even if its files turn out to be damaged. Only a build's export, which
+        records checksums, may use early clips.
         """
-        if self._earlier is None or not can_precut_videos(self.target, self._shapes):
+        if self._earlier is None or not can_extract_videos_early(self.target, self._shapes):
             return None
         if (
-            precut := StoredPrecut.find(
-                self.precut_path(
+            early_clip := StoredEarlyClip.find(
+                self.early_clip_path(
                     sample_meta, kept_sample.curated_source.checksum if kept_sample.curated_source else None
                 )
             )
         ) is None:
             return None
-        checksums = precut.place_all_files(lambda part: self.output_path(part, kept_sample))
-        remove_precuts([precut.path], self.videos.measured)
+        checksums = early_clip.place_all_files(lambda part: self.output_path(part, kept_sample))
+        remove_early_clips([early_clip.path], self.videos.measured)
         return checksums
 
-    def precut_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
-        """Return the path in the dataset of a sample's precut. It depends on the options with which the clip is cut."""
-        return precut_path(self.root, meta, source_checksum, self.videos.list_options(self.lengths))
+    def early_clip_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
+        """Return the path in the dataset of a sample's early clip. It depends on the options with which the clip is
+        extracted.
+        """
+        return early_clip_path(self.root, meta, source_checksum, self.videos.list_options(self.lengths))
 
     def _discard_if_source_changed(self, file_names: list[str]) -> None:
         """Delete the given files and raise :class:`SourceChangedError` if the source or driver has changed since it was
@@ -331,7 +338,7 @@ class ClipCutter:
         """Return the path to which one part of a clip is written. For a remote export, it is in the scratch folder."""
         return self.out / self.target.file(part, kept_sample.clip_id)
 
-    def _prepare_cut(self, kept_sample: KeptSample, sample_meta: dict[str, Any], clock: StepClock) -> ClipCutSpec:
+    def _prepare_extraction(self, kept_sample: KeptSample, sample_meta: dict[str, Any], clock: StepClock) -> ClipSpec:
         """Fetch and verify a clip's source, and choose its frames and crop. Raise :class:`UnfitError` if the clip is
         unfit.
         """
@@ -354,10 +361,10 @@ class ClipCutter:
         landmarks: NDArray[np.uint16],
         probed: Probe,
         clock: StepClock,
-    ) -> ClipCutSpec:
+    ) -> ClipSpec:
         """Choose the source frames and the crop of an exported clip.
 
-        The rules on repeated frames and on reframing do not reject a clip that a reviewer has cut by hand.
+        The rules on repeated frames and on reframing do not reject a clip that a reviewer has trimmed by hand.
 
         Args:
             landmarks: The sample's quantised landmarks, as stored.
@@ -384,7 +391,7 @@ class ClipCutter:
             source_frames = shown_frames(probed, meta, target.fps, self.lengths[0])
             num_frames = max(length for length in self.lengths if length <= len(source_frames))
             source_frames = source_frames[: num_frames + count_extra_frames(target)]
-            if not kept_sample.cut_id:
+            if not kept_sample.trim_id:
                 self.videos.check_repeat_fraction(
                     estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps)
                 )
@@ -396,14 +403,14 @@ class ClipCutter:
                 crop, unfit_reason = self._reframer.choose_crop(
                     probed, source_frames, target.fps, dequantise(landmarks), landmarks_s, meta
                 )
-                if unfit_reason and not kept_sample.cut_id:
+                if unfit_reason and not kept_sample.trim_id:
                     raise UnfitError(unfit_reason)
-        return ClipCutSpec(
+        return ClipSpec(
             kept_sample, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
         )
 
-    def _write_driver(self, spec: ClipCutSpec, clock: StepClock) -> None:
-        """Cut the clip's time span from the other video of its pair.
+    def _write_driver(self, spec: ClipSpec, clock: StepClock) -> None:
+        """Extract the clip's time span from the other video of its pair.
 
         Raises:
             UnfitError: If there is no such video, if the pair ends too early, or if the other video shows no face at
@@ -464,7 +471,7 @@ class ClipCutter:
         return voice and (voice[0], sample_rate, voice[1])
 
 
-def list_cutter_models(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
-    """Return the models that a :class:`ClipCutter` loads, in the form that :func:`bring_to_node` takes."""
+def list_extractor_models(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
+    """Return the models that a :class:`ClipExtractor` loads, in the form that :func:`bring_to_node` takes."""
     face_models = FACE_MODELS if target.parts & MEASURED or target.face_crop else {}
     return face_models | (POSE_MODELS if has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)

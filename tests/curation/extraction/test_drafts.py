@@ -7,7 +7,7 @@ import pytest
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.crop.config import CropConfig
 from faceloom.curation.crop.window import choose_window
-from faceloom.curation.cutting.drafts import Draft, make_draft
+from faceloom.curation.extraction.drafts import Draft, make_draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.landmarks.record import LandmarkRecord

@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from faceloom.curation.cutting import finish
+from faceloom.curation.extraction import finish
 from tests.lean import load_lean
 
 

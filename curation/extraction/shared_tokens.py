@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.cutting.finish import FlowTools, sample_face
+from faceloom.curation.extraction.finish import FlowTools, sample_face
 from faceloom.curation.face_tokens.encoder import FaceEncoder
 from faceloom.shards.schema import EYES_OPEN_KEY, TOKENS_FROM_KEY, decode_field, encode_field
 from faceloom.shards.video import decode_selected_frames

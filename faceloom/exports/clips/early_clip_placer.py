@@ -1,9 +1,9 @@
-"""Move the clips that were already cut during a build into its export.
+"""Move the clips that were already extracted during a build into its export.
 
-One task plans a block, moves its precuts into place and commits it, without opening any source video.
+One task plans a block, moves its early clips into place and commits it, without opening any source video.
 
-A clip without a precut is committed as left out with the state ``WAITING``, so that a worker cuts it later. The methods
-and private attributes that ``_PrecutTaker`` does not define are those of ``ClipCutter``.
+A sample without an early clip is committed as left out with the state ``WAITING``, so that a worker extracts it later.
+The methods and private attributes that ``_EarlyClipTaker`` does not define are those of ``ClipExtractor``.
 """
 
 from collections import Counter
@@ -14,10 +14,10 @@ import cv2
 
 from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
 from faceloom.exports.clips.commit import ExportBlockCommitter
-from faceloom.exports.clips.cutter import ClipCutter
-from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
+from faceloom.exports.clips.early_clips import StoredEarlyClip, remove_early_clips
+from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.remaining import ExportBlockPlanner, ExportBlockRequest
-from faceloom.exports.clips.takes import Cut, KeptSample
+from faceloom.exports.clips.takes import Extraction, KeptSample
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.timeline import UnfitError
@@ -30,13 +30,13 @@ _WAITING_MESSAGE = "waits to be cut from its source"
 
 
 @dataclass(frozen=True)
-class PrecutPlacement:
-    """The result of placing one block's precuts.
+class EarlyClipPlacement:
+    """The result of placing one block's early clips.
 
     Attributes:
         block: The number of the block, which has been committed.
         outcomes: The numbers of clips that were ``exported`` and ``left out``.
-        is_whole: Whether the block is finished. If not, its other clips must still be cut from their sources.
+        is_whole: Whether the block is finished. If not, its other clips must still be extracted from their sources.
     """
 
     block: int
@@ -45,8 +45,8 @@ class PrecutPlacement:
 
 
 @dataclass(frozen=True)
-class PrecutPlacer:
-    """Places the precuts of an export, one block at a time. It holds the settings that all blocks share.
+class EarlyClipPlacer:
+    """Places the early clips of an export, one block at a time. It holds the settings that all blocks share.
 
     Attributes:
         shapes: The export's crop settings.
@@ -58,11 +58,11 @@ class PrecutPlacer:
     shapes: ExportCrops | None
     max_repeated_share: float | None
 
-    def place(self, request: ExportBlockRequest) -> PrecutPlacement | None:
-        """Move a block's precuts into the export, and commit the block. It is safe to repeat this.
+    def place(self, request: ExportBlockRequest) -> EarlyClipPlacement | None:
+        """Move a block's early clips into the export, and commit the block. It is safe to repeat this.
 
         Returns:
-            The result, or None if some clips need their source and none had a precut. The whole block is then left to
+            The result, or None if some clips need their source and none had an early clip. The whole block is then left to
             the export's workers.
 
         Raises:
@@ -70,30 +70,34 @@ class PrecutPlacer:
             UserError: If the dataset or the export is damaged.
         """
         clips = self.planner.plan(request)
-        taker = _PrecutTaker(self)
-        cuts = map_blocks(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
-        finished_cuts = [cut for cut in cuts if cut.clip.state is not ClipExportState.WAITING]
-        if len(finished_cuts) < len(cuts) and not taker.taken:
+        taker = _EarlyClipTaker(self)
+        extractions = map_blocks(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
+        finished_extractions = [
+            extraction for extraction in extractions if extraction.clip.state is not ClipExportState.WAITING
+        ]
+        if len(finished_extractions) < len(extractions) and not taker.taken:
             return None
-        self.committer.commit(request.block, cuts)
-        remove_precuts(
+        self.committer.commit(request.block, extractions)
+        remove_early_clips(
             taker.taken, taker.videos.measured
         )  # Do this after the commit, so that a retry still finds them.
-        outcomes = Counter("left out" if cut.exclusion_reason else "exported" for cut in finished_cuts)
-        return PrecutPlacement(request.block, outcomes, len(finished_cuts) == len(cuts))
+        outcomes = Counter(
+            "left out" if extraction.exclusion_reason else "exported" for extraction in finished_extractions
+        )
+        return EarlyClipPlacement(request.block, outcomes, len(finished_extractions) == len(extractions))
 
 
-class _PrecutTaker(ClipCutter):
-    """A cutter that takes precuts instead of encoding videos.
+class _EarlyClipTaker(ClipExtractor):
+    """An extractor that takes early clips instead of encoding videos.
 
-    It reuses the steps of :class:`ClipCutter`, so that the files have the same bytes. Since it encodes nothing, it
+    It reuses the steps of :class:`ClipExtractor`, so that the files have the same bytes. Since it encodes nothing, it
     needs no local files and writes directly into the export.
 
     Attributes:
-        taken: The paths of the precuts that have been placed.
+        taken: The paths of the early clips that have been placed.
     """
 
-    def __init__(self, placer: PrecutPlacer) -> None:
+    def __init__(self, placer: EarlyClipPlacer) -> None:
         committer = placer.committer
         num_threads = cv2.getNumThreads()
 
@@ -114,19 +118,21 @@ class _PrecutTaker(ClipCutter):
         self.out = committer.out
         self.taken: list[Path] = []
 
-    def take(self, kept: KeptSample) -> Cut:
-        """Place a clip's precut, and return the outcome. A clip without an intact precut is marked as waiting to be cut."""
+    def take(self, kept: KeptSample) -> Extraction:
+        """Place a sample's early clip, and return the outcome. A sample without an intact one is marked as waiting to
+        be extracted.
+        """
         if kept.exclusion_reason:
-            return Cut(kept, exclusion_reason=kept.exclusion_reason)
+            return Extraction(kept, exclusion_reason=kept.exclusion_reason)
         try:
-            return self._put_in_place(kept) or Cut(
+            return self._put_in_place(kept) or Extraction(
                 replace(kept, state=ClipExportState.WAITING), exclusion_reason=_WAITING_MESSAGE
             )
         except UnfitError as error:
-            return Cut(kept, exclusion_reason=str(error))
+            return Extraction(kept, exclusion_reason=str(error))
 
-    def _put_in_place(self, kept_sample: KeptSample) -> Cut | None:
-        """Move a clip's precut into the export, and write its caption. Return None if it has no intact precut.
+    def _put_in_place(self, kept_sample: KeptSample) -> Extraction | None:
+        """Move a sample's early clip into the export, and write its caption. Return None if it has no intact early clip.
 
         Raises:
             UnfitError: If the clip contains another person's voice, and the export does not allow that.
@@ -136,27 +142,27 @@ class _PrecutTaker(ClipCutter):
         except DamageError, OSError:
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
-        # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
+        # An early clip is named after the sample's metadata, the export's options, and the checksum that the source had when
         # it was curated.
-        path = self.precut_path(
+        path = self.early_clip_path(
             sample_meta, kept_sample.curated_source.checksum if kept_sample.curated_source else None
         )
-        if (precut := StoredPrecut.find(path)) is None:
+        if (early_clip := StoredEarlyClip.find(path)) is None:
             return None
 
         # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
-        # person's voice in that span. An export with precuts has no voice references.
+        # person's voice in that span. An export with early clips has no voice references.
         meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
         prompted_clip = with_prompt(
-            judge_voices(kept_sample, meta), self.target, get_audio_start_s(meta), precut.frames, has_voice=False
+            judge_voices(kept_sample, meta), self.target, get_audio_start_s(meta), early_clip.frames, has_voice=False
         )
-        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_sample))) is None:
+        if (checksums := early_clip.place_all_files(lambda part: self.output_path(part, kept_sample))) is None:
             return None
         write_caption(self.out, self.target, prompted_clip, {})
         self.taken.append(path)
 
         # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins
         # of references, and the caption from which the prompt was built.
-        return Cut(
-            prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_sample.caption
+        return Extraction(
+            prompted_clip, None, None, get_stored_crop(meta).size, checksums, early_clip.frames, {}, kept_sample.caption
         )

@@ -1,4 +1,4 @@
-"""Find captions that the edge of a panel cuts through.
+"""Find captions that cross the edge of a panel.
 
 When only the panel is searched, the fragment of such a caption looks like a sign in the room. A search of the whole
 frame shows that it is an overlay.
@@ -18,7 +18,7 @@ _MIN_IOU = 0.4
 """The IoU from which a fragment matches the part of a caption that is inside the panel."""
 
 
-def find_cut_captions(
+def find_partial_captions(
     doubtful: Sequence[TimedBox], panel: Region, search_frame: Callable[[], Sequence[TimedBox]]
 ) -> list[TimedBox]:
     """Return the overlays that cross the edge of ``panel``, and whose inside part was only a doubtful detection there.
@@ -38,7 +38,7 @@ def find_cut_captions(
         """Return whether ``box`` is wider than it is high, and nearer to an edge of the panel than its height."""
         return min(box.x0 - x, box.y0 - y, x + width - box.x1, y + height - box.y1) < box.height < box.width
 
-    def is_cut_caption(box: Box) -> bool:
+    def is_partial_caption(box: Box) -> bool:
         inside_part = clip_to_panel(box)
         return (
             box.width >= _MIN_CAPTION_ASPECT * box.height
@@ -47,4 +47,4 @@ def find_cut_captions(
         )
 
     fragments = {detection.box for detection in doubtful if is_fragment(detection.box)}
-    return [detection for detection in search_frame() if is_cut_caption(detection.box)] if fragments else []
+    return [detection for detection in search_frame() if is_partial_caption(detection.box)] if fragments else []

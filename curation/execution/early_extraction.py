@@ -3,17 +3,17 @@
 from typing import Protocol
 
 from faceloom.curation.clock import StepClock
-from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.extraction.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
 
 
-class PrecutHook(Protocol):
+class EarlyExtractionHook(Protocol):
     """What a face worker calls for each draft of a build that also exports clips."""
 
-    def cut(
+    def extract(
         self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
     ) -> Draft:
         """Return the draft with its exported clip attached, while the reader may still have the frames in memory."""

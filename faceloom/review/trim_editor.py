@@ -1,9 +1,9 @@
-"""Set up the cut editor, and turn the reviewer's choice into decisions.
+"""Set up the trim editor, and turn the reviewer's choice into decisions.
 
-A cut starts from an existing sample or from a stretch. Its sample is only made by the next update of the dataset. Until
-then, or if it was refused, the cut is *pending*.
+A trim starts from an existing sample or from a stretch. Its sample is only made by the next update of the dataset. Until
+then, or if it was refused, the trim is *pending*.
 
-A cut has its new time span in ``places``, and the sample that it replaces, if any, in ``others``. Its *bounds* are the
+A trim has its new time span in ``places``, and the sample that it replaces, if any, in ``others``. Its *bounds* are the
 time for which that face was tracked in the shot.
 
 Times are in seconds from the first frame of the source video.
@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict
 
 from faceloom.curation.crop.config import MAX_TAKE_S
-from faceloom.curation.selection.cut_bounds import CutBounds, find_cut_bounds, snap_cut
+from faceloom.curation.selection.trim_bounds import TrimBounds, find_trim_bounds, snap_trim
 from faceloom.errors import UserError
 from faceloom.review.media.jobs import MediaItem
 from faceloom.review.state import ReviewState
@@ -28,10 +28,10 @@ from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span,
 _CONTEXT_S = 4.0
 """How many seconds of footage the editor shows on each side of the longest possible sample."""
 _MARGIN_BEYOND_BOUNDS_S = 0.7
-"""How many seconds the editor may show beyond the time range that is available to the cut."""
+"""How many seconds the editor may show beyond the time range that is available to the trim."""
 
 
-class CutRequest(BaseModel):
+class TrimRequest(BaseModel):
     """The time span and crop that the reviewer chose in the editor.
 
     Attributes:
@@ -46,33 +46,33 @@ class CutRequest(BaseModel):
 
 
 @dataclass(frozen=True)
-class CutTarget:
-    """A sample or stretch from which a new sample can be cut.
+class TrimTarget:
+    """A sample or stretch from which a new sample can be trimmed.
 
     Attributes:
         is_clip: True for a sample, and False for a stretch.
         row: Its row in the table of samples or of stretches.
-        bounds: The time range, lengths (in frames, ascending) and sizes that are available to the cut. Its ``fit``
+        bounds: The time range, lengths (in frames, ascending) and sizes that are available to the trim. Its ``fit``
             returns the start and length of the longest sample that fits into a place, or else of the shortest sample.
         step_s: The interval in seconds between the times at which a sample can start.
-        pending_cut: Its pending cut, if it has one.
+        pending_trim: Its pending trim, if it has one.
         other_spans: The ``(start, end)`` times of the other samples of the same face, as they will be after the update.
-        replaces: The place of the sample, with its origin (its span before any cut), or None for a stretch.
+        replaces: The place of the sample, with its origin (its span before any trim), or None for a stretch.
         decisions: All decisions so far, including those that were undone.
     """
 
     is_clip: bool
     row: Mapping[str, Any]
-    bounds: CutBounds
+    bounds: TrimBounds
     step_s: float
-    pending_cut: ReviewDecision | None
+    pending_trim: ReviewDecision | None
     other_spans: list[tuple[float, float]]
     replaces: FaceSpan | None
     decisions: Sequence[ReviewDecision]
 
     @classmethod
-    def find(cls, state: ReviewState, of: str, name: str) -> "CutTarget":
-        """Look up a sample or stretch, with its bounds and its neighbours. Raise :class:`UserError` if it cannot be cut.
+    def find(cls, state: ReviewState, of: str, name: str) -> "TrimTarget":
+        """Look up a sample or stretch, with its bounds and its neighbours. Raise :class:`UserError` if it cannot be trimmed.
 
         Args:
             of: ``"clip"`` or ``"stretch"``.
@@ -82,17 +82,17 @@ class CutTarget:
         config = state.samples.config
         is_clip = of == "clip"
         row = state.get_sample(state.find_sample_row(name)) if is_clip else state.rejected.find(name)
-        bounds = find_cut_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])
+        bounds = find_trim_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])
 
-        # Find the other samples of this face. A cut that waits for the update counts instead of the sample that it will
+        # Find the other samples of this face. A trim that waits for the update counts instead of the sample that it will
         # replace.
         is_near = pc.field("part") == row["part"]
         is_near &= (pc.field("dataset") == row["dataset"]) & (pc.field("source_key") == row["source_key"])
         is_near &= (pc.field("t1_s") > bounds.t0_s) & (pc.field("t0_s") < bounds.t1_s)
         is_near &= pc.field("clip_id") != (row["clip_id"] if is_clip else "")
-        pending_cut = state.cuts.find_pending_cut(of, row)
-        other_waiting_cuts = [cut for cut in state.cuts.waiting if cut is not pending_cut]
-        replaced_ids = {place.sample for cut in other_waiting_cuts for place in cut.others}
+        pending_trim = state.trims.find_pending_trim(of, row)
+        other_waiting_trims = [trim for trim in state.trims.waiting if trim is not pending_trim]
+        replaced_ids = {place.sample for trim in other_waiting_trims for place in trim.others}
         nearby_places = [
             get_face_span(sample)
             for sample in samples.filter(is_near).to_pylist()
@@ -100,25 +100,25 @@ class CutTarget:
         ]
         nearby_places += [
             place
-            for cut in other_waiting_cuts
-            for place in cut.places
+            for trim in other_waiting_trims
+            for place in trim.places
             if (place.dataset, place.source) == (row["dataset"], row["source_key"])
         ]
         other_spans = [place.span_s for place in nearby_places if is_same_face(place.face, row["face"])]
         replaced_place = state.get_place(row) if is_clip else None
         return cls(
-            is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans, replaced_place, state.decisions
+            is_clip, row, bounds, 1 / config.video.fps, pending_trim, other_spans, replaced_place, state.decisions
         )
 
     def get_surrounding_footage(self, at_s: float | None) -> MediaItem:
         """Return the time span of the source that the editor plays.
 
         Args:
-            at_s: The time around which to show footage, which is clamped to the cut's bounds. If None, it is the middle
-                of the proposed cut.
+            at_s: The time around which to show footage, which is clamped to the trim's bounds. If None, it is the middle
+                of the proposed trim.
         """
         bounds = self.bounds
-        (start_s, num_frames) = self._propose_cut()
+        (start_s, num_frames) = self._propose_trim()
         at_s = start_s + num_frames / bounds.fps / 2 if at_s is None else min(max(at_s, bounds.t0_s), bounds.t1_s)
         half_duration_s = min(bounds.lengths[-1] / bounds.fps, MAX_TAKE_S) / 2 + _CONTEXT_S
         t0_s = max(0.0, bounds.t0_s - _MARGIN_BEYOND_BOUNDS_S, at_s - half_duration_s)
@@ -128,7 +128,7 @@ class CutTarget:
     def describe(self, scene: Mapping[str, Any]) -> dict[str, Any]:
         """Return the JSON that sets up the editor: the scene, the times and sizes that it snaps to, and the initial ``cut``.
 
-        The initial cut is the pending one if there is one, and otherwise the sample itself or a proposal for the
+        The initial trim is the pending one if there is one, and otherwise the sample itself or a proposal for the
         stretch. Its ``crop`` is x, y, width and height in source pixels, or None.
 
         Args:
@@ -137,17 +137,17 @@ class CutTarget:
                 ``seconds`` from its start to the last frame that it may have.
         """
         bounds = self.bounds
-        (start_s, num_frames) = self._propose_cut()
+        (start_s, num_frames) = self._propose_trim()
         crop = None
-        if self.pending_cut is None and self.is_clip:
+        if self.pending_trim is None and self.is_clip:
             start_s = scene["clip"]["start"]
             crop = scene["clip"]["crop"]
 
             # Allow half a source frame for rounding, and add 1 because ``seconds`` ends where the last frame begins.
             max_frames = (scene["clip"]["seconds"] + scene["frame_s"] / 2) * bounds.fps + 1
             num_frames = max((length for length in bounds.lengths if length <= max_frames), default=bounds.lengths[0])
-        elif self.pending_cut and self.pending_cut.crop:
-            x0, y0, x1, y1 = self.pending_cut.crop
+        elif self.pending_trim and self.pending_trim.crop:
+            x0, y0, x1, y1 = self.pending_trim.crop
             width, height = scene["source_wh"]
             crop = [x0 * width, y0 * height, (x1 - x0) * width, (y1 - y0) * height]
         return {
@@ -162,47 +162,47 @@ class CutTarget:
             "cut": {"start": start_s, "frames": num_frames, "crop": crop},
         }
 
-    def make_decisions(self, cut: CutRequest | None) -> Iterator[ReviewDecision]:
-        """Yield the decision for a cut, snapped to the bounds, and then an undo of the pending cut if there is one.
+    def make_decisions(self, trim: TrimRequest | None) -> Iterator[ReviewDecision]:
+        """Yield the decision for a trim, snapped to the bounds, and then an undo of the pending trim if there is one.
 
         Args:
-            cut: The reviewer's choice, or None to take the proposed time span.
+            trim: The reviewer's choice, or None to take the proposed time span.
 
         Raises:
-            UserError: If ``cut`` is None and the proposed sample would replace a neighbouring one.
+            UserError: If ``trim`` is None and the proposed sample would replace a neighbouring one.
         """
-        if cut is None:
-            start_s, num_frames = self._propose_cut()
-            cut = CutRequest(t0_s=start_s, t1_s=start_s + num_frames / self.bounds.fps)
-            if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.other_spans):
+        if trim is None:
+            start_s, num_frames = self._propose_trim()
+            trim = TrimRequest(t0_s=start_s, t1_s=start_s + num_frames / self.bounds.fps)
+            if any(min(t1_s, trim.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.other_spans):
                 raise UserError(
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
 
-        # A sample keeps its origin (its time span before any cut), by which earlier decisions about it find it after
-        # the cut. A sample that is cut from a stretch gets a new origin.
+        # A sample keeps its origin (its time span before any trim), by which earlier decisions about it find it after
+        # the trim. A sample that is trimmed from a stretch gets a new origin.
         source = self.row["source_key"]
-        origin_s = self.replaces.origin_s if self.replaces else make_new_origin(cut.t0_s, source, self.decisions)
+        origin_s = self.replaces.origin_s if self.replaces else make_new_origin(trim.t0_s, source, self.decisions)
         decision = ReviewDecision(
             action="cut",
             of="clip" if self.is_clip else "stretch",
             rule=self.row.get("rule"),
-            places=(self._make_face_span(cut.t0_s, cut.t1_s).model_copy(update={"origin_s": origin_s}),),
+            places=(self._make_face_span(trim.t0_s, trim.t1_s).model_copy(update={"origin_s": origin_s}),),
             others=(self.replaces,) if self.replaces else (),
-            crop=cut.crop,
+            crop=trim.crop,
         )
-        yield snap_cut(decision, self.bounds)
-        if self.pending_cut:
-            yield ReviewDecision(action="undo", undoes=self.pending_cut.id)
+        yield snap_trim(decision, self.bounds)
+        if self.pending_trim:
+            yield ReviewDecision(action="undo", undoes=self.pending_trim.id)
 
-    def _propose_cut(self) -> tuple[float, int]:
-        """Return the start time and the number of frames of the default cut.
+    def _propose_trim(self) -> tuple[float, int]:
+        """Return the start time and the number of frames of the default trim.
 
-        This is the pending cut if there is one. Otherwise it is the longest sample that fits into the sample or
+        This is the pending trim if there is one. Otherwise it is the longest sample that fits into the sample or
         stretch, or the shortest if none fits. It is placed in the middle, because the page has played that part.
         """
-        if self.pending_cut:
-            return self.bounds.fit(self.pending_cut.places[0])
+        if self.pending_trim:
+            return self.bounds.fit(self.pending_trim.places[0])
         t0_s = self.row["t0_s"]
         t1_s = self.row["t1_s"]
         middle_s = (t0_s + t1_s) / 2
@@ -228,9 +228,9 @@ class CutTarget:
 def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[ReviewDecision]:
     """Yield the decisions for keeping or dropping a stretch.
 
-    Keeping it cuts a sample from it unless a cut is pending, and dropping it undoes a pending cut. A stretch that a
+    Keeping it trims a sample from it unless a trim is pending, and dropping it undoes a pending trim. A stretch that a
     filter rejected also gets a *mark*, which says whether the rejection was right, and from which
-    ``faceloom calibrate`` learns thresholds. If no sample can be cut from such a stretch, the mark has the reason as
+    ``faceloom calibrate`` learns thresholds. If no sample can be trimmed from such a stretch, the mark has the reason as
     its text.
 
     Args:
@@ -238,15 +238,15 @@ def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[Revie
         keep: True to keep the stretch, and False to drop it.
 
     Raises:
-        UserError: If the stretch is unknown. Also when keeping one that no filter rejected, if it cannot be cut or
-            already has a pending cut.
+        UserError: If the stretch is unknown. Also when keeping one that no filter rejected, if it cannot be trimmed or
+            already has a pending trim.
     """
     stretch = state.rejected.find(card_id)
     failure_reason = None
-    pending_cut = state.cuts.find_pending_cut("stretch", stretch)
-    if keep and not pending_cut:
+    pending_trim = state.trims.find_pending_trim("stretch", stretch)
+    if keep and not pending_trim:
         try:
-            yield from CutTarget.find(state, "stretch", card_id).make_decisions(None)
+            yield from TrimTarget.find(state, "stretch", card_id).make_decisions(None)
         except UserError as error:
             if stretch["outcome"] != "rejected":
                 raise
@@ -259,7 +259,7 @@ def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[Revie
         yield ReviewDecision(
             action="keep" if keep else "drop", of="stretch", places=places, rule=stretch["rule"], text=failure_reason
         )
-    elif pending_cut and keep:
+    elif pending_trim and keep:
         raise UserError("this time span already has a manual cut; press C to change it")
-    if pending_cut and not keep:
-        yield ReviewDecision(action="undo", undoes=pending_cut.id)
+    if pending_trim and not keep:
+        yield ReviewDecision(action="undo", undoes=pending_trim.id)

@@ -1,6 +1,6 @@
-"""Apply and undo the cuts that reviewers have made.
+"""Apply and undo the trims that reviewers have made.
 
-To apply or undo a cut, the segment that contains it is curated again from the dataset's own stored analysis. The new
+To apply or undo a trim, the segment that contains it is curated again from the dataset's own stored analysis. The new
 rows form a *revision*, which replaces the segment's old rows in the ledger.
 
 While a run adds blocks to a complete dataset, it keeps a record of its own beside the dataset's. ``record.in_work``
@@ -32,9 +32,9 @@ from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
-from faceloom.shards.decisions.cuts import SourceSegmentIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.decisions.trims import SourceSegmentIndex, list_trims, read_trims
 from faceloom.shards.layers import layer_command, layer_names
 from faceloom.shards.side_tables.measures import read_measures
 from faceloom.shards.side_tables.sources import MovedSources
@@ -43,11 +43,11 @@ from faceloom.video.errors import FetchError, VideoError
 
 _CLIP_FIELDS = [field.name for field in fields(Clip)]
 _MAX_NOTES = 10
-"""How many notes on cuts are printed before the rest are merely counted."""
+"""How many notes on trims are printed before the rest are merely counted."""
 
 
-def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
-    """Finish an interrupted run of :func:`make_cuts`, if there is one, and return notes on the new samples.
+def resume_trims(dataset: Path, request: BuildRequest) -> list[str]:
+    """Finish an interrupted run of :func:`make_trims`, if there is one, and return notes on the new samples.
 
     Raises:
         UserError: If one of the source files cannot be read or has changed.
@@ -57,7 +57,7 @@ def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     record = DatasetRecord.load(dataset)
     unfinished_revisions = record.in_work(dataset).revisions[len(record.revisions) :]
 
-    # A revision is marked ``recut`` if only cuts have changed, and not the footage. ``replaced`` lists the ids of its
+    # A revision is marked ``recut`` if only trims have changed, and not the footage. ``replaced`` lists the ids of its
     # old rows, and ``parts`` their blocks.
     if (
         len(unfinished_revisions) == 1
@@ -70,8 +70,8 @@ def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     return []
 
 
-def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
-    """Apply the new cuts of ``dataset``, and revert those that were undone. This may raise :class:`UserError`.
+def make_trims(dataset: Path, request: BuildRequest) -> list[str]:
+    """Apply the new trims of ``dataset``, and revert those that were undone. This may raise :class:`UserError`.
 
     Ray is started, or joined, only if there is work.
 
@@ -79,16 +79,16 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
         request: Provides the cluster's address, and any settings for the workers.
 
     Returns:
-        Lines on what was done, and on the cuts that could not be made.
+        Lines on what was done, and on the trims that could not be made.
     """
     decisions = read_decisions(dataset)
     lines = []
 
-    # This is the state of the cuts according to the ledger. ``waiting`` cuts have not been tried, ``undone`` ones were
-    # taken back but are still in the dataset, and ``refused`` maps a cut to why it is impossible. ``outdated`` maps
+    # This is the state of the trims according to the ledger. ``waiting`` trims have not been tried, ``undone`` ones were
+    # taken back but are still in the dataset, and ``refused`` maps a trim to why it is impossible. ``outdated`` maps
     # each segment that must be curated again to its block.
-    cuts_before = cuts_after = read_cuts(dataset, decisions)
-    if cuts_before.outdated:
+    trims_before = trims_after = read_trims(dataset, decisions)
+    if trims_before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
             return [
                 (
@@ -96,31 +96,31 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
                     "again"
                 )
             ]
-        rows = _read_segments(dataset, cuts_before.outdated, cuts_before.outdated.values())
+        rows = _read_segments(dataset, trims_before.outdated, trims_before.outdated.values())
         faults = list(_check_sources(dataset, rows))
         lines = [f"note: a cut requested in review was postponed: {fault}" for fault in dict.fromkeys(faults) if fault]
         rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
         if revision := plan_revision(dataset, clips=[*map(_as_manifest_entry, rows)]):
             lines += _curate_segments(dataset, rows, revision.model_copy(update={"recut": True}), request)
-            cuts_after = read_cuts(dataset, decisions)
+            trims_after = read_trims(dataset, decisions)
 
-    for cut in (decision for decision in decisions if decision.id in cuts_after.refused):
-        location = f"{cut.places[0].source} at {cut.places[0].t0_s:.1f} s"
-        lines.append(f"note: your cut of {location} cannot be applied: {cuts_after.refused[cut.id]}")
+    for trim in (decision for decision in decisions if decision.id in trims_after.refused):
+        location = f"{trim.places[0].source} at {trim.places[0].t0_s:.1f} s"
+        lines.append(f"note: your cut of {location} cannot be applied: {trims_after.refused[trim.id]}")
     if len(lines) > _MAX_NOTES:
         lines[_MAX_NOTES:] = [f"note: and {len(lines) - _MAX_NOTES:,} more; `faceloom review` shows them"]
-    if sourceless_cuts := cuts_after.without_source:
+    if sourceless_trims := trims_after.without_source:
         # One line covers them all, because a build of less footage may inherit many.
-        place = sourceless_cuts[-1].places[0]
+        place = sourceless_trims[-1].places[0]
         lines.append(
-            f"note: skipped {pluralize(len(sourceless_cuts), 'cut')} of footage that is not in this build, such as "
+            f"note: skipped {pluralize(len(sourceless_trims), 'cut')} of footage that is not in this build, such as "
             f'source "{place.source}" of dataset "{place.dataset}"; if that name is misspelled, correct it in '
             f"{dataset / DECISIONS_NAME}"
         )
 
     ids_by_verb = {
-        "made": cuts_before.waiting - cuts_after.waiting - cuts_after.refused.keys(),
-        "undid": cuts_before.undone - cuts_after.undone,
+        "made": trims_before.waiting - trims_after.waiting - trims_after.refused.keys(),
+        "undid": trims_before.undone - trims_after.undone,
     }
     return [
         f"{verb} {pluralize(len(ids), 'cut')} requested in review" for verb, ids in ids_by_verb.items() if ids
@@ -164,7 +164,7 @@ def _check_sources(dataset: Path, rows: list[RowDict]) -> Iterator[str | None]:
 
 
 def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | None, request: BuildRequest) -> list[str]:
-    """Curate the segments ``rows`` again with their cuts.
+    """Curate the segments ``rows`` again with their trims.
 
     Args:
         revision: The new revision, or None to resume an unfinished one.
@@ -172,7 +172,7 @@ def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | No
     Returns:
         Notes on what the new samples lack, and on each segment that has failed.
     """
-    from faceloom.builder.steps.decisions.cut_captions import carry_captions
+    from faceloom.builder.steps.decisions.trim_captions import carry_captions
     from faceloom.curation.pipeline.migrations.carried_samples import find_carried_samples
     from faceloom.curation.pipeline.reuse import ReusableAnalysis
     from faceloom.curation.run import Runner
@@ -186,10 +186,10 @@ def _curate_segments(dataset: Path, rows: list[RowDict], revision: Revision | No
     write_manifest((replace(_as_manifest_entry(row), revision=None) for row in rows), manifest)
     plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
-    # The cuts reach the workers together with the stored analysis. ``later_run`` is set if the dataset was begun with
+    # The trims reach the workers together with the stored analysis. ``later_run`` is set if the dataset was begun with
     # other algorithms than today's. Curation would then not find the segments' other samples again, so these are passed
     # along to be copied.
-    reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), trims=_assign_trims(dataset, rows))
     if plan.later_run is not None:
         carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
         reusable_analysis = replace(reusable_analysis, carried_samples=carried)
@@ -236,20 +236,22 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
     ]
 
 
-def _assign_cuts(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDecision]]:
-    """Return the active cuts in each of the segments ``rows``, keyed by the id that the segment has without a revision.
+def _assign_trims(dataset: Path, rows: list[RowDict]) -> dict[str, list[ReviewDecision]]:
+    """Return the active trims in each of the segments ``rows``, keyed by the id that the segment has without a revision.
 
-    A cut with several places occurs once per place, each time with only that place.
+    A trim with several places occurs once per place, each time with only that place.
     """
-    cuts = list_cuts(read_decisions(dataset))
-    cuts_by_segment = defaultdict(list)
-    places = [place for cut in cuts for place in cut.places]
+    trims = list_trims(read_decisions(dataset))
+    trims_by_segment = defaultdict(list)
+    places = [place for trim in trims for place in trim.places]
     blocks = sorted({row["part"] for row in rows})
     segments = SourceSegmentIndex(dataset, places, blocks, ReplacedRows(dataset, DatasetRecord.load(dataset)))
-    for cut in cuts:
-        for place in cut.places:
+    for trim in trims:
+        for place in trim.places:
             # ``find`` returns the row of the segment at this place and the index of a stretch. It raises if none of the
-            # indexed segments can be cut there.
+            # indexed segments can be trimmed there.
             with suppress(UserError):
-                cuts_by_segment[segments.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
-    return {replace(_as_manifest_entry(row), revision=None).clip_id: cuts_by_segment[row["clip_id"]] for row in rows}
+                trims_by_segment[segments.find(place)[0]["clip_id"]].append(
+                    trim.model_copy(update={"places": (place,)})
+                )
+    return {replace(_as_manifest_entry(row), revision=None).clip_id: trims_by_segment[row["clip_id"]] for row in rows}
