@@ -37,7 +37,7 @@ from faceloom.exports.tars.tars import read_packed_file
 from faceloom.exports.updates.retrimmed import find_exported_twins
 from faceloom.host.messages.commands import quote_path
 from faceloom.review.media.jobs import FileVersion, MediaRequest, read_file_version
-from faceloom.review.media.migrations import iter_unreceipted_removals
+from faceloom.review.media.migrations import list_unreceipted_blocks
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.decisions.decisions import FaceSpan
 from faceloom.shards.decisions.places import (
@@ -480,7 +480,8 @@ def _find_sources_with_removals(root: Path, block: int, version: FileVersion) ->
 @lru_cache(maxsize=1)
 def _find_sources_with_unreceipted_removals(root: Path, _: FileVersion) -> set[tuple[str, str]]:
     """Return the ``(dataset, source_key)`` of each source that has lost samples, although no receipt may name its file."""
-    return set().union(*map(_list_sources_with_removals, iter_unreceipted_removals(root, _LEDGER_COLUMNS)))
+    fragments = iter_ledger_fragments(root, _LEDGER_COLUMNS, list_unreceipted_blocks(root))
+    return {source_name for _block, rows in fragments for source_name in _list_sources_with_removals(rows)}
 
 
 def _list_sources_with_removals(rows: pa.Table) -> set[tuple[str, str]]:
