@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
 # The shell is the same engine. The full browser also draws its own toolbar for each new profile, without showing it.
 _BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
@@ -31,6 +31,11 @@ def chromium() -> Iterator[Browser]:
         browser = playwright.chromium.launch(executable_path=found, args=_FLAGS)
         yield browser
         browser.close()
+
+
+def wait_until_visible(element: Locator) -> None:
+    """Wait until all of an element is on the screen. ``is_visible`` is also true if a box or the window cuts it off."""
+    expect(element).to_be_in_viewport(ratio=0.99, timeout=1000 * _PATIENCE_S)
 
 
 @dataclass

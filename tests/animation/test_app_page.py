@@ -9,7 +9,6 @@ from itertools import pairwise
 import av
 import numpy as np
 import pytest
-from playwright.sync_api import expect
 
 from faceloom.animation.app.page import serving
 from faceloom.animation.app.studio import Studio
@@ -18,6 +17,7 @@ from tests import videos
 from tests.animation import app_controls
 from tests.animation.app_controls import CONFIG, cut_in_half, says, upload, wait_for
 from tests.animation.exports import save_export
+from tests.browser import wait_until_visible
 from tests.waiting import reserved_port
 
 files = app_controls.files
@@ -153,7 +153,7 @@ def test_the_buttons_for_trimming_are_visible_for_a_tall_video(browser, address,
         page.dispatch_event("#driving button[aria-label='Trim video to selection']", "click")
         wait_for(page, "document.querySelectorAll('#timeline img').length === 10")
         for part in ("video", "#timeline", ".edit-buttons button >> nth=0", ".edit-buttons button >> nth=1"):
-            expect(page.locator(f"#driving {part}")).to_be_in_viewport(ratio=0.99)
+            wait_until_visible(page.locator(f"#driving {part}"))
 
 
 def test_a_phones_video_is_played_trimmed_and_names_the_result(browser, address, files, man, tmp_path):

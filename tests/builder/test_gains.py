@@ -53,9 +53,11 @@ def test_each_person_counts_in_full_and_time_without_anybody_once():
 
 def test_shots_that_were_too_short_to_be_analysed_give_no_sure_gain():
     leftover, short = (gains._RecoverableLoss(0, 0, 0, 10, 10, unseen_s, 1) for unseen_s in (0, 10))
-    assert gains._extrapolate_gain(ReselectionTotals(seconds_after=8), [leftover], [leftover, leftover, short]) == (
+    assert gains._extrapolate_gain(
+        ReselectionTotals(seconds_after=8), [leftover], [leftover, leftover, short]
+    ).seconds == (
         16,
         10,
         0,
     )
-    assert gains._extrapolate_gain(ReselectionTotals(), [short], [short]) == (0, 0, 0)
+    assert gains._extrapolate_gain(ReselectionTotals(), [short], [short]).seconds == (0, 0, 0)

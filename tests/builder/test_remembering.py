@@ -101,12 +101,14 @@ def test_a_result_is_not_stored_if_the_blocks_change_meanwhile(tmp_path):
 def test_a_small_build_estimates_its_gains_once_and_gets_no_catalogue(tmp_path, monkeypatch):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     monkeypatch.setattr(
-        gains, "estimate_gains", estimate := Mock(return_value={"gains": [[8, 1, 0]], "damaged": False})
+        gains,
+        "estimate_gains",
+        estimate := Mock(return_value={"gains": [[8, 1, 0]], "by_reason": [{"yaw": [8, 1, 0]}], "damaged": False}),
     )
 
     def ask(*overrides):
         query = ReselectionQuery(reconfigured(CONFIG, None, overrides))
-        assert advice._estimate_gains_cached(root, [query], 1, 100.0, 120.0) == [(8, 1, 0)]
+        assert advice._estimate_gains_cached(root, [query], 1, 100.0, 120.0) == [(8, 1, 0, {"yaw": [8, 1, 0]})]
         return estimate.call_count
 
     assert [ask(), ask(), ask("motion.max_yaw_deg=44"), ask("motion.max_yaw_deg=44")] == [1, 1, 2, 2]

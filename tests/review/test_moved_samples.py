@@ -138,7 +138,7 @@ def test_a_sample_that_a_cut_will_remove_is_marked_until_the_update(studio, serv
         # The other samples have got new ids, but their files keep their names.
         tab.press("Home")
         assert cards[0]["id"] not in tab.shown()
-        assert f"Exported as{cards[0]['id']}" in tab.text("#panel")
+        tab.wait_for(f"panel.textContent.includes('Exported as{cards[0]['id']}')")
         assert (studio.export / f"videos/{cards[0]['id']}.mp4").exists()
 
 

@@ -328,9 +328,23 @@ def _compute_clip_totals(
         unsure=sum(bool(sample.unseen) for sample in new_samples),
         open_s=round(count_seconds([*kept_spans, *open_spans]) - count_seconds(kept_spans), 3),
     )
+    for stretch in (stretch for stretch in old_stretches if stretch["outcome"] != "kept"):
+        regained_s = _count_overlap_s(stretch, kept_spans)
+        totals.regained.update({stretch["rule"]: regained_s})
+        totals.opened.update({stretch["rule"]: _count_overlap_s(stretch, [*kept_spans, *open_spans]) - regained_s})
     totals.fates.update(sample.fate for sample in samples)
     totals.unseen.update(name for sample in new_samples for name in sample.unseen)
     return totals
+
+
+def _count_overlap_s(stretch: Stretch, spans: Sequence[Span]) -> float:
+    """Return the seconds of a stretch that the spans of its face track cover. No face track stands for every one."""
+    overlaps = [
+        (max(t0_s, stretch["t0_s"]), min(t1_s, stretch["t1_s"]), None)
+        for t0_s, t1_s, face_track in spans
+        if face_track is None or stretch["lane"] in (None, face_track)
+    ]
+    return count_covered_seconds([span for span in overlaps if span[0] < span[1]], each_person=False)
 
 
 def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:

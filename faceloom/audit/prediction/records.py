@@ -1,6 +1,7 @@
 """The records that describe what other settings would give: single samples, and totals."""
 
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -40,6 +41,8 @@ class ReselectionTotals:
         unseen: The number of unsure samples by the name of the measure that is missing.
         instead: The rejected seconds that are now lost for another reason, by that reason in words. Only videos whose
             samples stay the same are counted.
+        regained: The seconds that had no sample and now have one, by the reason for which they were lost.
+        opened: Likewise for the seconds whose outcome the analysis cannot predict.
         damage: An error message for each block whose analysis could not be used.
     """
 
@@ -53,6 +56,8 @@ class ReselectionTotals:
     fates: Counter[str] = field(default_factory=Counter)
     unseen: Counter[str] = field(default_factory=Counter)
     instead: Counter[str] = field(default_factory=Counter)
+    regained: Counter[str] = field(default_factory=Counter)
+    opened: Counter[str] = field(default_factory=Counter)
     damage: list[str] = field(default_factory=list)
 
     @property
@@ -75,8 +80,15 @@ class GainEstimate(NamedTuple):
         open_s: Further footage that may pass, but lacks the analysis that would tell.
         untried_s: The rejected footage that the new settings are likely to admit, judging by the ledger alone. It is
             set only if too few videos were selected again, and the other two fields are then 0.
+        by_reason: The parts of these three, by the reason for which that footage is lost now.
     """
 
     sure_s: float
     open_s: float
     untried_s: float
+    by_reason: Mapping[str, Sequence[float]] = {}
+
+    @property
+    def seconds(self) -> tuple[float, float, float]:
+        """The three figures for all reasons together."""
+        return self.sure_s, self.open_s, self.untried_s

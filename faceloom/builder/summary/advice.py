@@ -7,7 +7,7 @@ A build either makes a plain dataset, or also exports clips for the trainer that
 ``config.export.seconds`` is the duration of such a clip, so it is non-zero only if the build was begun for a trainer.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -82,7 +82,7 @@ _GAIN_TEMPLATES = (
     "may add at most {}, which the other filters have not checked",
     "may add roughly {}",
 )
-"""The wording for each field of a :class:`GainEstimate`, in order.
+"""The wording for each figure of a :class:`GainEstimate`, in order.
 
 These are the seconds that reselecting has shown to be gained (``sure_s``), those that may pass but lack the analysis
 that would tell (``open_s``), and a guess from the recorded losses if too little was reselected (``untried_s``).
@@ -182,7 +182,7 @@ def _suggest_best_changes(
     gains = {
         change: gain
         for change, gain in zip(tried_changes, estimates, strict=True)
-        if max(gain) > min_gain_s and gain.sure_s >= 0
+        if max(gain.seconds) > min_gain_s and gain.sure_s >= 0
     }
     # `--frames auto` comes first, since it lowers no standard. Footage that was not analysed or tried counts for a
     # quarter, because at best a part of it will pass.
@@ -191,29 +191,36 @@ def _suggest_best_changes(
 
     extra_arguments = list_rebuild_options(request)
     for change in best_changes:
-        templates_and_seconds = zip(_GAIN_TEMPLATES, gains[change], strict=True)
-        gain_phrases = (
-            template.format(format_footage(seconds, result.seconds_in))
-            for template, seconds in templates_and_seconds
-            if seconds > min_gain_s
-        )
-
         # ``full_seconds`` counts simultaneous people separately and ``seconds`` does not. Mention this if it makes a
         # difference.
-        counts_each_person = sum_lost_s(change) > min_gain_s + sum(
-            reason.seconds for reason in result.reasons if reason.name in change.rules
-        )
-        result_text = (
-            f"{change.words} {', and '.join(gain_phrases)}{' (summed over all people in view)' * counts_each_person}"
-        )
+        reasons = [reason for reason in result.reasons if reason.name in change.rules]
+        counts_each_person = sum_lost_s(change) > min_gain_s + sum(reason.seconds for reason in reasons)
+        remark = " (summed over all people in view)" * counts_each_person
+        result_text = f"{change.words} {_describe_gain(gains[change].seconds, min_gain_s, result.seconds_in)}{remark}"
+
+        # The audit page has a card for each reason, which gets only its own part of the gain.
+        min_part_s = min_gain_s / len(change.rules)
         options = "--set " * ("=" in change.words) + change.words
-        is_sure = gains[change].sure_s > min_gain_s
-        note(TriedChange(rules=sorted(change.rules), options=options, result=result_text, is_sure=is_sure))
+        for reason in reasons:
+            part_s = [min(seconds, reason.full_seconds) for seconds in gains[change].by_reason.get(reason.name, (0,))]
+            if max(part_s) > min_part_s:
+                part_text = f"{change.words} {_describe_gain(part_s, min_part_s, result.seconds_in)}{remark}"
+                note(TriedChange(reason=reason.name, options=options, result=part_text, is_sure=part_s[0] > min_part_s))
+
         new_recipe = restore_requested_config(change.recipe, request)
         command = format_rebuild_command(
             request.footage, request.out, new_recipe, extra_arguments, best_changes.index(change)
         )
         yield from format_try(result_text, command)
+
+
+def _describe_gain(gain_s: Sequence[float], min_s: float, footage_s: float) -> str:
+    """Put the three figures of a :class:`GainEstimate` into words, omitting those of at most ``min_s`` seconds."""
+    return ", and ".join(
+        template.format(format_footage(seconds, footage_s))
+        for template, seconds in zip(_GAIN_TEMPLATES, gain_s, strict=True)
+        if seconds > min_s
+    )
 
 
 def _estimate_gains_cached(
@@ -242,11 +249,14 @@ def _estimate_gains_cached(
         dataset,
         f"advice_{steps}",
         estimate,
-        [query_settings, round(work_s)],
+        [query_settings, round(work_s), GainEstimate._fields],  # A result with other fields is computed again.
         is_cacheable=lambda gains_json: not gains_json["damaged"],
         is_costly=True,
     )
-    return [GainEstimate(*gain_fields) for gain_fields in gains_json["gains"]]
+    return [
+        GainEstimate(sure_s, open_s, untried_s, by_reason)
+        for (sure_s, open_s, untried_s), by_reason in zip(gains_json["gains"], gains_json["by_reason"], strict=True)
+    ]
 
 
 def _list_looser_limits(

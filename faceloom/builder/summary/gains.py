@@ -11,9 +11,9 @@ for another change, such as of the clip length. A stretch's ``value`` is what it
 number of its face track, or None if it has none.
 """
 
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
 from pathlib import Path
 from typing import TypedDict
@@ -54,11 +54,13 @@ class Gains(TypedDict):
     """The result of :func:`estimate_gains`, in a form that can be stored as JSON.
 
     Attributes:
-        gains: The fields of a :class:`GainEstimate` for each query.
+        gains: The seconds of a :class:`GainEstimate` for each query.
+        by_reason: Their parts by reason, for each query.
         damaged: Whether any of the stored analysis that was used is damaged.
     """
 
     gains: list[Sequence[float]]
+    by_reason: list[Mapping[str, Sequence[float]]]
     damaged: bool
 
 
@@ -82,6 +84,8 @@ class _RecoverableLoss:
     unseen_s: float
     """The part of ``likely_s`` that was too short to be analysed, and so cannot give a sure gain."""
     work_s: float
+    likely_by_reason: Counter[str] = field(default_factory=Counter)
+    """The seconds that are within reach, by the reason for which they were lost."""
 
     @property
     def weight(self) -> float:
@@ -129,11 +133,13 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
         totals_by_query[query_index].add(
             reselect_block(dataset, block, [replace(questions[query_index], each_person=True)], taken_down)[0][0]
         )
+    gains = [
+        [scale * seconds for seconds in gain.seconds]
+        for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query, strict=True)
+    ]
     return {
-        "gains": [
-            [scale * seconds for seconds in gain]
-            for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query, strict=False)
-        ],
+        "gains": list(gains),
+        "by_reason": list(map(_split_gain, gains, totals_by_query, tried_by_query, losses_by_query, strict=True)),
         "damaged": any(totals.damage for totals in totals_by_query),
     }
 
@@ -173,6 +179,32 @@ def _extrapolate_gain(
     return GainEstimate(sure_s, min(lost_s - sure_s, open_s), 0.0)
 
 
+def _split_gain(
+    gain_s: Sequence[float],
+    totals: ReselectionTotals,
+    tried_losses: Sequence[_RecoverableLoss],
+    losses: Sequence[_RecoverableLoss],
+) -> dict[str, list[float]]:
+    """Divide the three figures of a gain among the reasons for which that footage was lost.
+
+    Each is divided in proportion to its evidence: what reselecting has regained, what it has left open or was too short
+    to be analysed, and what the ledger shows to be within reach.
+    """
+    likely = _sum_likely_seconds(losses)
+    untried = likely - _sum_likely_seconds(tried_losses)
+    unseen = Counter({reason: untried[reason] for reason in _TOO_SHORT_RULES})
+    evidence = +totals.regained, totals.opened + unseen, likely
+    return {
+        reason: [seconds * part[reason] / (part.total() or 1) for seconds, part in zip(gain_s, evidence, strict=True)]
+        for reason in sorted(set().union(*evidence))
+    }
+
+
+def _sum_likely_seconds(losses: Iterable[_RecoverableLoss]) -> Counter[str]:
+    """Return the seconds of these losses that are within reach, by reason."""
+    return sum((loss.likely_by_reason for loss in losses), Counter())
+
+
 def _list_losses(
     rows_by_block: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
 ) -> list[_RecoverableLoss]:
@@ -202,7 +234,10 @@ def _list_losses(
                     _count_stretch_s([*kept_stretches, *group]) - _count_stretch_s(kept_stretches)
                     for group in (likely_stretches, unseen_stretches)
                 )
-                losses.append(_RecoverableLoss(query_index, block, row_index, lost_s, likely_s, unseen_s, work_s))
+                loss = _RecoverableLoss(query_index, block, row_index, lost_s, likely_s, unseen_s, work_s)
+                for stretch in likely_stretches:
+                    loss.likely_by_reason.update({stretch["rule"]: stretch["t1_s"] - stretch["t0_s"]})
+                losses.append(loss)
 
     # Sorting by exponential noise divided by the weight is weighted sampling without replacement.
     sort_keys = np.random.default_rng(0).exponential(size=len(losses)) / [loss.weight for loss in losses]

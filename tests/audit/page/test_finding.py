@@ -1,13 +1,12 @@
 """Finding a video on the page, and telling it from others, in a real browser of any width."""
 
 import pytest
-from playwright.sync_api import expect
 
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed
 from tests.audit.page.page_controls import opened
-from tests.browser import visiting
+from tests.browser import visiting, wait_until_visible
 from tests.shards.casts import Role, cast, scene
 
 LONG_NAME = "2024-03-11_interview_with_the_head_of_the_department_camera_B_final_v2.mp4"
@@ -66,7 +65,7 @@ def test_on_a_phone_long_names_squeeze_no_timeline(browser, dataset):
         assert page.evaluate("document.documentElement.scrollWidth") == 360
         page.locator(".timeline", has_text="broken_").locator(".track").click()
         assert page.locator(".viewer").bounding_box()["height"] < 740 / 3
-        expect(page.locator(".viewer .reason")).to_be_in_viewport(ratio=1)
+        wait_until_visible(page.locator(".viewer .reason"))
 
 
 def test_on_a_phone_the_failures_fit_on_the_screen(browser, dataset):

@@ -8,7 +8,6 @@ from dataclasses import replace
 import av
 import numpy as np
 import pytest
-from playwright.sync_api import expect
 
 from faceloom.audit.calibrate import calibrate
 from faceloom.audit.marks.marks import import_marks
@@ -21,7 +20,7 @@ from tests import videos
 from tests.audit.page.absent_models import without_models
 from tests.audit.page_data import contents
 from tests.audit.reviews import dropped
-from tests.browser import Visit
+from tests.browser import Visit, wait_until_visible
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import FACES, show
 
@@ -158,7 +157,7 @@ def test_the_table_is_saved_from_the_last_example_and_has_the_times_of_a_first_s
     visit.open(build(tmp_path, [(0, 1, 4, "kept"), *TOLD[1:]]))
     visit.page.locator(".example", has_text="0:01.0 to 0:04.0").get_by_role("button", name="wrong").click()
     note_field(visit, -1).focus()
-    expect(visit.page.get_by_text("Save reviews")).to_be_in_viewport(ratio=1)
+    wait_until_visible(visit.page.get_by_text("Save reviews"))
     table = save(visit, tmp_path)
     (row,) = csv.DictReader(table.read_text("utf-8-sig").splitlines())
     assert (row["clip_id"], row["start"], row["end"]) == (TALK.clip_id, "1", "4")

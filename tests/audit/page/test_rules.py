@@ -131,7 +131,7 @@ def test_no_picture_shows_a_dropped_sample_or_the_source_of_somebody_who_was_tak
 def test_what_the_build_tried_stays_until_its_ledger_changes_and_clips_can_still_be_marked(write, visit, tmp_path):
     page, dataset = write(), (tmp_path / "set").rename(tmp_path / "dataset")
     result = ',"tried":}</script> gives about 2.0 s more'
-    write_tried_changes(page, [{"rules": ["yaw"], "options": "--set motion.max_yaw_deg=56", "result": result}])
+    write_tried_changes(page, [{"reason": "yaw", "options": "--set motion.max_yaw_deg=56", "result": result}])
     write_page(dataset, page, review=3)
     visit.open(page)
     assert visit.page.locator(".advice strong").inner_text() == f"try: {result}"

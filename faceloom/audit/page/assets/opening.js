@@ -177,7 +177,7 @@ class Opening {
     const pictured = frames.some((stretch) => stretch && stretch.picture !== null);
     const entries = reasons.slice(REASONS_PICTURED).map((cause, at) =>
       h("button", { type: "button", hidden: at >= REASONS_LISTED, title: `${cause.because || cause.outcome}, in ${howMany(cause.sources, "video")}`, onclick: () => this.#where(cause) },
-        swatch(cause), h("span", { class: "label" }, cause.name), h("span", { class: "number unit" }, [...lost(cause), people(cause)].filter(Boolean).join(" · "))));
+        swatch(cause), h("span", { class: "label" }, cause.name), h("span", { class: "number unit" }, [...lost(cause), people(cause), ...this.#tried(cause).map(({ result }) => `try: ${result}`)].filter(Boolean).join(" · "))));
     const note = first.find(({ example }) => example?.note)?.example.note;
     this.reasons.replaceChildren(
       h("ol", { class: "reasons" }, first.map((cause, at) => this.#reason(cause, frames[at], [...lost(cause), people(cause)], pictured))),
@@ -205,9 +205,15 @@ class Opening {
         people ? h("p", { class: "each unit" }, people) : null,
         h("h3", { title: because }, capital(label)),
         h("p", { class: "why", title: why }, source && !(framed && source === example.source) ? [h("bdi", { title: source }, shortName(source)), sentence && ": "] : null, sentence),
+        this.#tried(cause).map(({ result }) => h("p", { class: "try" }, `try: ${result}.`)),
         h("p", { class: "links" },
           link(show, () => this.#where(cause), `${show}: ${label}`),
           card ? link(reach, () => card.reach(), `${reach}: ${label}`) : null)));
+  }
+
+  // Unused time has no filter, whose card would have the advice.
+  #tried({ outcome, because }) {
+    return outcome === "unused" ? this.rules.triedFor(because) : [];
   }
 
   async #where(cause) {

@@ -93,6 +93,11 @@ class RuleCards {
     return card && { reach() { card.scrollIntoView({ block: "center" }); card.focus({ preventScroll: true }); } };
   }
 
+  // The changes that the build has tried, each with what it would add of the footage that was lost for this reason.
+  triedFor(name) {
+    return this.tried.filter(({ reason }) => reason === name);
+  }
+
   #card(card, cause) {
     const { name, label, chart, part, lost: [seconds, each] } = card, { total } = this;
     return h("article", { class: "card", "data-rule": name, tabindex: "-1" },
@@ -129,7 +134,7 @@ class RuleCards {
   #advice({ name, settings, length, analysed, build, chart }, cause) {
     const command = (text, options, isKnown) => h("p", { class: "advice" }, text, isKnown || !build ? "" : " The analysis skipped these frames, so rebuild to find out.",
       h("code", {}, `${isKnown || !build ? this.rules.command : build} ${options}`));
-    const tried = cause ? this.tried.filter(({ rules }) => rules.includes(name)) : [];
+    const tried = cause ? this.triedFor(name) : [];
     if (tried.length) return tried.map(({ result, options, is_sure: isSure }) => command([h("strong", {}, `try: ${result}`), "."], options, analysed || isSure));
     if (settings.length) return command(`Try a ${cause ? "looser" : "stricter"} threshold.`, settings.map((each) => `--set ${each}`).join(" "), analysed);
     if (length) return h("p", { class: "advice" }, "The threshold is the length of the exported clips. To try shorter ones, pass a smaller --frames to faceloom what-if.");

@@ -23,15 +23,15 @@ _END_MARKER = b"}</script>"
 
 
 class TriedChange(TypedDict):
-    """A change of settings that a build has tried.
+    """A change of settings that a build has tried, and its effect on the footage that was lost for one reason.
 
     Attributes:
-        rules: The names of the rules whose losses it reduces.
+        reason: The rule that rejected that footage, or the reason why it is unused.
         options: The change, as options of ``faceloom what-if``.
-        result: Its effect, in words.
+        result: How much of that footage it would add, in words.
     """
 
-    rules: list[str]
+    reason: str
     options: str
     result: str
     is_sure: NotRequired[bool]
@@ -46,7 +46,10 @@ def read_tried_changes(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
         changes are empty if there is no such page, or if its fingerprint differs from that of ``record``.
     """
     ledger_fingerprint = fingerprint(
-        ledger=record.ledger, settings=record.config_fingerprint, revisions=len(record.revisions)
+        ledger=record.ledger,
+        settings=record.config_fingerprint,
+        revisions=len(record.revisions),
+        fields=list(TriedChange.__annotations__),
     )
     if dataset.name == DATASET_FOLDER:
         with suppress(OSError, ValueError, KeyError, TypeError):  # The page may be missing or damaged.
