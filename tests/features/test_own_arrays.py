@@ -185,3 +185,10 @@ def test_values_of_former_algorithms_are_extended_under_their_record(tmp_path, f
     assert (resumed.record.declaration, resumed.record.fingerprint) == (declaration, former_fingerprint)
     (replaced,) = prepare_measure_plans(root, [name], replace=True)
     assert (replaced.left, replaced.record.declaration) == ((0, 1), plan.record.declaration)
+
+
+@pytest.mark.parametrize(("declaration", "expected_s"), [("window_s = 5", 5), ("window_s = 900", 900), ("", 300)])
+def test_window_s_is_a_layers_time_limit_per_sample(dataset, tmp_path, declaration, expected_s):
+    (file := tmp_path / "timed.py").write_text(BOTH.replace("uses_gpu = True", declaration))
+    (plan,) = plan_own_layers(dataset, [str(file)], None, [], may_replace=False)
+    assert plan.workers.config.deadline_s == expected_s

@@ -90,8 +90,10 @@ class OwnLayerPlan(PluginPlan, LayerPlan[StoredSample]):
 
     @property
     def workers(self) -> SampleWorkers:
-        """The workers, with a limit on the memory of the arrays that are not written yet."""
-        return replace(super().workers, fields_nbytes=self.sample_bytes, held_mib=self.config.run.held_mib)
+        """The workers, with the layer's own time limit, and a limit on the memory of the arrays that are not written yet."""
+        workers = super().workers
+        pool = workers.config.model_copy(update={"deadline_s": self.declared.window_s or workers.config.deadline_s})
+        return replace(workers, config=pool, fields_nbytes=self.sample_bytes, held_mib=self.config.run.held_mib)
 
     def with_default_gpus(self, resources: Mapping[str, float]) -> "OwnLayerPlan":
         """Return a plan with one GPU per worker if the layer uses GPUs, the cluster has some, and no setting decides."""
