@@ -19,7 +19,8 @@ from faceloom.host.system import refuse_windows
 from faceloom.host.user_folders import temporary_folder
 from faceloom.shards.index import DamageError
 from faceloom.storage import transfers
-from faceloom.storage.node_cache import DISK_FULL_ERRNOS, RANGES_SUFFIX, NodeCache
+from faceloom.storage.disk_space import DISK_FULL_ERRNOS
+from faceloom.storage.node_cache import RANGES_SUFFIX, NodeCache
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system
 from faceloom.storage.whole_files import make_folder

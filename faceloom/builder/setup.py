@@ -53,10 +53,12 @@ from faceloom.errors import UserError
 from faceloom.host.messages.advice import filter_advice
 from faceloom.ingest.sidecars.corpora import advise_ingest
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.receipts import TakedownKeys
+from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.storage.whole_files import resolve
@@ -194,12 +196,11 @@ class BuildSetup:
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), self.request.footage_names)) from None
             except OSError as error:
-                if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EACCES, errno.EROFS):
+                if full_disk := find_full_disk(error):
+                    raise make_full_disk_error(full_disk, self.request.out) from None
+                if error.errno not in (errno.EACCES, errno.EROFS):
                     raise
-                raise UserError(
-                    f"{error.filename or self.request.out}: {error.strerror}; free some space or fix the permissions, then "
-                    "run the same command again"
-                ) from None
+                raise make_write_error(error.filename or self.request.out, error) from None
 
     def write_listing(self, manifest: Path) -> list[str]:
         """List the request's footage into the local file ``manifest``, and return the lines to print about it."""

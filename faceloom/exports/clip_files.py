@@ -128,13 +128,12 @@ def remove_unfinished(root: Path, target: Target) -> None:
 
 
 def remove_stale_attempt_files(out: Path, target: Target, extractions: Iterable[Extraction]) -> None:
-    """Delete from a remote export the files that an earlier attempt may have left, and that the new rows will not
-    account for.
+    """Delete the files that an attempt may have left, and that the new rows will not account for.
 
     These are all files of a failed or unfit clip, and the reference voice of a clip that now has none.
     """
     names = []
-    for extraction in extractions if is_remote(out) else ():
+    for extraction in extractions:
         if extraction.failure or extraction.exclusion_reason:
             names += target.list_clip_files(extraction.clip.clip_id)
         elif "voice" in target.parts and "voice" not in extraction.origins:

@@ -26,7 +26,7 @@ from faceloom.exports.reference_origins import (
     describe_reference_origins,
 )
 from faceloom.exports.selection.audio_notes import describe_audio_problems
-from faceloom.exports.states import ClipExportState, ExportSide, is_retryable_failure
+from faceloom.exports.states import MACHINE_ERRORS, ClipExportState, ExportSide, is_retryable_failure
 from faceloom.exports.storage import get_trainer_path
 from faceloom.exports.targets.contents import README
 from faceloom.exports.targets.frames import describe_lengths
@@ -146,7 +146,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     ):
         retry_condition = (
             "the cause is fixed"
-            if any(is_defect(row["error"]) for row in failed_rows)
+            if any(is_defect(row["error"]) or row["error"] in MACHINE_ERRORS for row in failed_rows)
             else "the files are available again"
         )
         yield f"once {retry_condition}, run the same command again"

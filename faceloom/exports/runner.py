@@ -29,6 +29,7 @@ from faceloom.exports.clips.takes import Extraction, KeptSample
 from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import committed_blocks, store_record
 from faceloom.exports.plan import ExportPlan
+from faceloom.exports.states import MACHINE_ERRORS
 from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.retrimmed import restore_retrimmed_texts
@@ -51,6 +52,7 @@ from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
+from faceloom.storage.disk_space import find_full_disk
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
@@ -69,7 +71,10 @@ _CLIPS_PER_WORKER = 100
 _MAX_PACKS_WITH_LOSSES = 2
 """How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
-_REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
+_REMEDIES = {
+    "": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again",
+    **dict.fromkeys(MACHINE_ERRORS, "fix the machine, and run the same command again"),
+}
 """The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
 ExtractionWorker = Remote(ClipExtractor)
 """:class:`ClipExtractor` as a Ray actor. Its ``extract`` is called with ``num_returns=2``, as the engine requires."""
@@ -165,6 +170,13 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
                 self.plan = replace(
                     self.plan, done=frozenset(range(plan.num_blocks)), samples_done=plan.samples, retry_ids={}
                 )
+        except Exception as error:
+            # Workers were stopped in the middle of their clips, whose files a trainer that lists the folder would find.
+            # A remote export has its dirty marker instead.
+            if find_full_disk(error) and not is_remote(plan.out):
+                self.watch.check()
+                sync_files_with_rows(plan.out, plan.target)
+            raise
         finally:
             remove_unfinished(plan.out, plan.target)
         self.watch.check()

@@ -19,6 +19,8 @@ UNCHOSEN_MESSAGE = "is no longer chosen by --where, the caps or --take"
 """The message of a clip that has files, but that the export's condition or selection no longer includes."""
 NO_SIDE_MESSAGE = "is too similar to held-out footage"
 """The message of a clip that ``--hold-out-people`` gives to neither side, such as a lookalike of a held-out person."""
+MACHINE_ERRORS = (OSError.__name__, "NodeLost")
+"""The errors of failed clips that say nothing about the clip."""
 
 
 class ExportSide(StrEnum):
@@ -83,7 +85,7 @@ def is_retryable_failure(stage: str, error: str, has_clips: bool = True) -> bool
     """Return whether the next export tries a failed clip again.
 
     It does if the source could not be fetched or opened, or differs from the one that was curated, because the right
-    file may be back by then.
+    file may be back by then. It also does after a fault of the machine.
 
     Args:
         stage: The step in which the clip failed.
@@ -91,4 +93,5 @@ def is_retryable_failure(stage: str, error: str, has_clips: bool = True) -> bool
         has_clips: Whether any clip has been exported. Until then, an unexpected error says more about the installation
             than about the clip, so it is retried too.
     """
-    return stage in ("fetch", "probe") or error == SourceChangedError.__name__ or (not has_clips and is_defect(error))
+    is_source_missing = stage in ("fetch", "probe") or error == SourceChangedError.__name__
+    return is_source_missing or error in MACHINE_ERRORS or (not has_clips and is_defect(error))

@@ -12,8 +12,10 @@ If a worker is lost, its item is tried once more, and is given up after a second
 node do not count, and neither do GPU errors. During an outage of remote storage, items and blocks wait. Time in which
 the engine is suspended counts against no time limit, because its workers are probably suspended too.
 
-On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.scheduler`). A job that meets a
-full disk on a node is *parked* until it is clear whether to retry it.
+A job that meets a full disk is never given up. It is *parked* until it is clear whether to retry it or to end the run
+(see :mod:`faceloom.runtime.nodes.full_disk`).
+
+On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.scheduler`).
 
 Each :class:`Pool` holds its workers in one of these states: ``starting``, ``idle``, ``busy``, or *in doubt* after a
 broken connection (``unheard`` until Ray is asked whether the worker is alive, and ``doubted`` until it answers). Its
@@ -36,8 +38,8 @@ from faceloom.runtime import executor
 from faceloom.runtime.blocks import Block, BlockItem, Job
 from faceloom.runtime.call_errors import find_cause, has_died, is_unreachable, list_call_errors, lost_object, reason
 from faceloom.runtime.executor import Ref
-from faceloom.runtime.failures import Loss, OversizedItemLoss
-from faceloom.runtime.nodes.full_disk import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
+from faceloom.runtime.failures import Loss
+from faceloom.runtime.nodes.full_disk import FullDiskEvent, FullDiskJudge, FullDiskRuling
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.roster import (
     NODE_ERRORS,
@@ -56,6 +58,7 @@ from faceloom.runtime.pools.staffing import PoolStaffing
 from faceloom.runtime.procedure import Procedure
 from faceloom.runtime.progress import OldestItem, Progress
 from faceloom.runtime.suspension import PauseTracker
+from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
 
 logger = getLogger(__name__)
 
@@ -67,8 +70,6 @@ _GPU_FAULTS = 20
 """GPU errors are not blamed on a job, so they need a limit of their own. The run ends at a GPU error once the job has
 lost this many workers in its current pool, for any reason.
 """
-_MAX_FULL_DISK_RETRIES = 8
-"""How often a job is parked because of a full disk. After that, a full disk counts like any other loss."""
 _MAX_PARKED_JOBS = 20
 """No further block is opened while this many jobs are parked."""
 WRITERS_PER_NODE = 2
@@ -98,6 +99,7 @@ class _ParkedJob(NamedTuple):
     job: Job[Any, Any]
     node: str
     since: float
+    error: OSError
 
 
 class Engine[ItemT, ResultT]:
@@ -153,7 +155,7 @@ class Engine[ItemT, ResultT]:
         """The number of nodes."""
         self._barred_nodes: set[str] = set()
         self._parked_jobs: list[_ParkedJob] = []
-        self.judge = FullDiskJudge()
+        self.judge = FullDiskJudge(where)
         self._pause = OutagePause()
         """Delays writes during a storage outage. Each pool has its own pause for its items."""
         self.suspensions = PauseTracker()
@@ -169,7 +171,7 @@ class Engine[ItemT, ResultT]:
 
         Raises:
             UserError: If workers cannot start, if 20 items in a row fail and the workers may be to blame, if a pool has
-                had work but no worker for ``wait_s``, or if a block cannot be written.
+                had work but no worker for ``wait_s``, if a disk stays full, or if a block cannot be written.
         """
         self.suspensions.start()
         try:
@@ -316,40 +318,30 @@ class Engine[ItemT, ResultT]:
         if self.all_opened:
             self.staffing.dismiss_spare_workers()
 
-    def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], message: str) -> bool:
-        """Set the worker's job aside if the error ``message`` reports a full disk, and return whether it was set aside.
-
-        This applies only on a cluster whose nodes are checked, and only a limited number of times per job.
-        """
+    def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], full_disk: OSError) -> None:
+        """Set aside the job of a worker that has met a full disk."""
         job = worker.job
-        if (
-            DISK_FULL_MESSAGE not in message
-            or job is None
-            or worker.node is None
-            or job.full_disks >= _MAX_FULL_DISK_RETRIES
-            or not is_checking_nodes()
-        ):
-            return False
+        assert job is not None
+        assert worker.node is not None
         job.full_disks += 1
-        self._parked_jobs.append(_ParkedJob(job, worker.node, time.monotonic()))
+        self._parked_jobs.append(_ParkedJob(job, worker.node, time.monotonic(), full_disk))
         self._record_retry(job, pool, "a disk is full")
         if worker.node in self._barred_nodes:
             pool.replace(worker, None)
         else:
             pool.keep(worker)
-        return True
 
     def list_full_disk_events(self) -> list[FullDiskEvent]:
         """Return one :class:`FullDiskEvent` for each parked job, in order."""
         events = []
-        for job, node, since in self._parked_jobs:
+        for job, node, since, error in self._parked_jobs:
             spec = self.specs[job.pool]
             files = spec.files(job.case.item) if spec.files else ()
-            events.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
+            events.append(FullDiskEvent(node, spec.needs, files, error, job.full_disks, time.monotonic() - since))
         return events
 
     def unpark(self, rulings: Sequence[FullDiskRuling]) -> None:
-        """Requeue each parked job, keep it waiting or give it up, according to the ruling at the same position."""
+        """Requeue each parked job or keep it waiting, according to the ruling at the same position."""
         jobs_with_rulings = list(zip(self._parked_jobs, rulings, strict=True))
         self._parked_jobs = []
         for parked_job, ruling in jobs_with_rulings:
@@ -357,17 +349,13 @@ class Engine[ItemT, ResultT]:
             pool = self.pools[parked_job.job.pool]
             if job.stale:
                 continue
-            if ruling.action == "redo":
+            if ruling == "redo":
                 pool.queue.appendleft(job)
-            elif ruling.action == "wait":
+            else:
                 self._parked_jobs.append(parked_job)
 
                 # Stop the node's idle workers, each of which keeps a copy of its last download.
                 pool.free_scratch(parked_job.node)
-            else:
-                if pool.worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
-                    pool.count_failure(f"{pool.spec.name} ({ruling.message})")
-                self._give_up(job, OversizedItemLoss(pool.spec.name, job.full_disks, "OSError", ruling.message))
 
     def admit_blocks(self) -> None:
         """Open blocks while the first pool wants more jobs and the memory budget allows."""
@@ -453,12 +441,11 @@ class Engine[ItemT, ResultT]:
         if pool.spec.attach is not None:
             results[0] = pool.spec.attach(results[0], payloads[-1])
 
-        # If the disk or the node is to blame for a failure, the job is retried and its results are discarded. The label
-        # of a failure is "failed: " and the error's class. `suspicion` holds its message if the worker may be to blame.
+        # If the node is to blame for a failure, the job is retried and its results are discarded. The label of a failure
+        # is "failed: " and the error's class.
         verdicts = [self.procedure.verdict(result) for result in results]
         error_names = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
-        suspicions = " ".join(verdict.suspicion or "" for verdict in verdicts)
-        if self.park(pool, worker, suspicions) or self._requeue_if_node_at_fault(pool, worker, error_names):
+        if self._requeue_if_node_at_fault(pool, worker, error_names):
             return
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))
         if job.stale:
@@ -562,8 +549,9 @@ class Engine[ItemT, ResultT]:
             error_name = type(cause).__name__
         elif has_died(error) and (getattr(error, "preempted", False) or worker.node not in executor.list_nodes()):
             error_name = "NodeLost"
-        is_parked = cause is not None and self.park(pool, worker, message)
-        if not is_parked and not self._requeue_if_node_at_fault(pool, worker, {error_name}):
+        if full_disk := find_full_disk(cause):
+            self.park(pool, worker, full_disk)
+        elif not self._requeue_if_node_at_fault(pool, worker, {error_name}):
             self._handle_lost_worker(pool, worker, error_name, message)
 
     def _handle_lost_worker(
@@ -694,10 +682,12 @@ class Engine[ItemT, ResultT]:
                 self.open[block.number] = block
                 self._complete.appendleft(block)
                 return
+            if full_disk := find_full_disk(find_cause(error)):
+                raise make_full_disk_error(full_disk, self.where) from None
             if not lost_object(error):
                 raise UserError(
                     f"cannot write block {block.number} to {self.where}: {reason(error)}; "
-                    "free some space or fix the cause, then run the same command again"
+                    "fix the cause, then run the same command again"
                 ) from None
             # Payloads were lost with their node before they were written, so the whole block is redone.
             self.progress.decided -= len(block.cases)

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, is_gpu_error
+from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
 
 MAX_LISTED_FAILURES = 20
 
@@ -79,17 +80,12 @@ class Loss:
             "WorkerDied": "its process died",
             "NodeLost": "its node was lost",
         }.get(self.error, f"of {self.error}")
+        if self.error == OSError.__name__ and self.last_error:
+            # The file's name is left out, because that of a temporary file differs between runs.
+            cause += f" ({self.last_error.partition(': ')[0]})"
         times = "twice" if self.times == 2 else f"{self.times} times"
         summary = f"the {self.pool} worker was lost {times} on this {item}, the last time because {cause}"
         return f"{summary}; {remedies.get(self.error, remedies[''])}"
-
-
-class OversizedItemLoss(Loss):
-    """The loss of an item whose files do not fit on the disk of any node. The field ``last_error`` holds the explanation."""
-
-    def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
-        """Return the explanation, followed by the default remedy."""
-        return f"{self.last_error}; {remedies['']}"
 
 
 def message_of(error: Exception) -> str:
@@ -101,14 +97,11 @@ def machine_is_at_fault(error: Exception) -> bool:
     """Return whether the machine rather than the item is to blame for ``error``, as for a full disk, no memory or a
     lost device.
 
-    A worker raises such an error instead of returning a result, and the engine tries the item on another worker.
+    A worker raises such an error instead of returning a result, and the engine tries the item again.
     """
-    is_system_error = isinstance(error, OSError) and error.errno in {
-        errno.ENOSPC,
-        errno.EIO,
-        errno.ESTALE,
-        errno.EMFILE,
-    }
+    is_system_error = find_full_disk(error) is not None or (
+        isinstance(error, OSError) and error.errno in {errno.EIO, errno.ESTALE, errno.EMFILE}
+    )
 
     # PyTorch raises errors with these names. Comparing names avoids importing it.
     is_known_by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
@@ -118,10 +111,13 @@ def machine_is_at_fault(error: Exception) -> bool:
 def raise_if_machine_fault(error: Exception) -> None:
     """Raise ``error`` if the machine is to blame, so that the engine tries the item on another worker.
 
-    An error that merely results from a GPU error is raised as a :class:`GpuError`.
+    An error that merely results from a GPU error is raised as a :class:`GpuError`, and one that results from a full
+    disk as an ``OSError``, because the engine does not receive the chain of causes.
     """
+    if full_disk := find_full_disk(error):
+        raise full_disk from error
     if is_caused_by_gpu(error) and not is_gpu_error(error):
-        raise GpuError(message_of(error)) from error  # The engine does not receive the chain of causes.
+        raise GpuError(message_of(error)) from error
     if machine_is_at_fault(error):
         raise error
 
@@ -141,4 +137,6 @@ def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[st
 
 def make_write_error(output: Path, error: OSError) -> UserError:
     """Create the error that tells the user that ``output`` cannot be written."""
+    if full_disk := find_full_disk(error):
+        return make_full_disk_error(full_disk, output)
     return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

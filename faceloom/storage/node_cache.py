@@ -13,7 +13,6 @@ memory. On a file system without locks, each writer makes its own copy, and any 
 """
 
 import contextlib
-import errno
 import logging
 import os
 import re
@@ -28,13 +27,13 @@ from pathlib import Path
 
 from faceloom.host import locks
 from faceloom.host.files import allocate
+from faceloom.storage.disk_space import DISK_FULL_ERRNOS, name_full_disk
 from faceloom.storage.download_progress import report_progress
 
 logger = logging.getLogger(__name__)
 
 PART_SUFFIX = ".part"
 RANGES_SUFFIX = ".ranges"
-DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 _MIN_FREE_BYTES = 10 << 30
 """The disk space that stays free for other programs, as far as eviction can achieve that. On a small disk it is a tenth."""
 _UNCOUNTED_FRACTION = 1 / 64
@@ -262,7 +261,8 @@ class NodeCache:
                 part_path.unlink()
                 return None
             try:
-                write(part_path, descriptor)
+                with name_full_disk(part_path):
+                    write(part_path, descriptor)
             except BaseException:
                 part_path.unlink(missing_ok=True)
                 raise

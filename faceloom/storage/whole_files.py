@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from faceloom.errors import UserError
 from faceloom.host.files import FILE_BROWSER_FILES, sync_folder
 from faceloom.storage import transfers
+from faceloom.storage.disk_space import name_full_disk
 from faceloom.storage.remote_files import copy_file, delete_file, list_entries
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
@@ -61,7 +62,7 @@ def replacement(path: Path) -> Iterator[BinaryIO]:
     """
     temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}{TEMPORARY_SUFFIX}")
     try:
-        with temporary_path.open("xb") as stream:
+        with name_full_disk(path), temporary_path.open("xb") as stream:
             yield stream
             stream.flush()
             os.fsync(stream.fileno())
@@ -296,7 +297,7 @@ def _write_remote(path: Path, data: bytes | Callable[[BinaryIO], object]) -> Non
         return
     local_copy = transfers.current().scratch.file(path.suffix)
     try:
-        with local_copy.open("xb") as stream:
+        with name_full_disk(local_copy), local_copy.open("xb") as stream:
             data(stream)
         transfers.upload(local_copy, path)
     finally:

@@ -1,5 +1,6 @@
 """Workers that do as they are told, and a procedure that writes down what it was given."""
 
+import errno
 import os
 import signal
 import time
@@ -13,7 +14,7 @@ from typing import Any
 from faceloom.runtime import executor
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.executor import Ref, Remote
-from faceloom.runtime.failures import Loss, OversizedItemLoss
+from faceloom.runtime.failures import Loss
 from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
@@ -34,7 +35,7 @@ def count_free() -> int:
 class Item:
     """``orders`` by stage: die, die once, no memory once, fail, bad file, late, hang, hang once, on three nodes, wear,
     lost once, outage once; with "second 1", of a part. A path is a file to read;
-    "copy URL" needs room for that file."""
+    "copy URL" needs room for that file, and "no room for FILE" and "no room once" meet a full disk."""
 
     name: str
     orders: dict[str, str] = field(default_factory=dict)
@@ -88,6 +89,8 @@ class Worker:
             os.kill(os.getpid(), signal.SIGKILL)
         if order == "no memory once" and not again:
             raise MemoryError
+        if order and (order.startswith("no room for ") or (order == "no room once" and not again)):
+            raise RuntimeError("cannot encode") from OSError(errno.EDQUOT, "over quota", order.rpartition(" ")[2])
         if order and order.startswith("copy "):
             self._copy(order.removeprefix("copy "))
         if order == "lost once" and not again:
@@ -184,8 +187,6 @@ class Chain:
 
     def given_up(self, item: Item, result: Result | None, loss: Loss) -> Result:
         known = result or Result(item)
-        if isinstance(loss, OversizedItemLoss):
-            return Result(item, loss.message("item", {"": "free it"}))
         what = "deaths" if loss.error == "WorkerDied" else loss.error
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)
 

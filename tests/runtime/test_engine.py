@@ -324,7 +324,7 @@ def test_a_pool_does_without_workers_that_cannot_start_while_others_can(chain: C
 
 def test_a_block_that_cannot_be_written_ends_the_run(chain: Chain) -> None:
     (chain.notes / "no room").touch()
-    with pytest.raises(UserError, match=r"cannot write block 0 to the folder: .*No space left.*same command again"):
+    with pytest.raises(UserError, match=r"cannot write to the folder.*: No space left.*same command again"):
         run(chain, [Item("a")])
 
 

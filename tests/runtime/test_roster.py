@@ -175,13 +175,13 @@ def disks(hosts, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("deals", [False, True])
-def test_a_file_that_fits_nowhere_fails_alone_with_its_size(disks, tmp_path, deals):
+def test_a_file_that_fits_nowhere_ends_the_run_with_its_size_and_a_way_out(disks, tmp_path, deals):
     files = disks(20, 20, 2, 30, 2, 2, 2)
     with requirement_scope():
-        outcomes = read_items(Chain(tmp_path), files, "copy {}", deals=deals)
+        with pytest.raises(UserError, match=r"no node has enough space for \S+/30\.mp4 \(30\.0 MiB\).*source_mib"):
+            read_items(Chain(tmp_path), files, "copy {}", deals=deals)
         assert not roster.list_barred_nodes()
-    told = f"no node has enough space for {files[1]} (30.0 MiB) in its scratch folder (storage.scratch); free it"
-    assert outcomes == {"made": 4, f"failed: {told}": 1}
+    assert not any("30.mp4" in block.read_text() for block in tmp_path.glob("block *"))
 
 
 def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_path, caplog, monkeypatch):
@@ -220,10 +220,10 @@ def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, mo
     files = disks(3, 3, *[5] * 60)
     with (
         requirement_scope(),
-        pytest.raises(UserError, match=r"last 20 items all failed .*5\.mp4 \(5\.0 MiB\).*storage\.scratch"),
+        pytest.raises(UserError, match=r"storage\.scratch.*5\.mp4 \(5\.0 MiB\)"),
     ):
         read_items(Chain(tmp_path), files, "copy {}")
-    assert len([*tmp_path.glob("block *")]) < 20
+    assert not [*tmp_path.glob("block *")]
 
 
 def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):

@@ -55,8 +55,8 @@ class ExportBlockCommitter:
                     block, extractions, find_fragment(self.out, block)["clip_id"].to_pylist()
                 )
 
-            # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
-            # voices that clips no longer have.
+            # Delete what was written for clips that have failed or are left out, and voices that clips no longer
+            # have.
             remove_stale_attempt_files(self.out, target, extractions)
 
             # The flags add columns to the fragment: each clip's size, its length, the origins of its reference image

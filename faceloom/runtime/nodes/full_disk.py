@@ -1,33 +1,38 @@
-"""Decide what happens to an item that has met a full disk on a cluster: is the node too full, or the file too large?
+"""Decide what happens after a worker has met a full disk, on one machine or on a cluster. The item never fails.
 
-Depending on the scratch space there and on other nodes, the driver retries the item, lets it wait or fails it, and may
-bar the node.
+If the output's disk is full, the run ends. Otherwise the item is retried if there is room again, waits while other
+workers' downloads are in its way, or moves to another node while its own is barred. If none of that helps, the run
+ends too, with a message that says how to go on without a file that fits nowhere.
 
 A node's :class:`ScratchSpace` has three sizes in bytes: ``free`` is what is free now, ``max_free`` is what would be
 free without the workers' downloads, and ``total`` is the size of the disk.
 """
 
-import errno
 import math
-import os
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
+from faceloom.errors import UserError
 from faceloom.runtime.executor import Ref, Remote, list_nodes
 from faceloom.runtime.lazy_ray import ray
 from faceloom.runtime.nodes.check import MIN_SCRATCH_BYTES, PathSnapshot, ScratchSpace, measure_scratch_space
 from faceloom.runtime.nodes.needs import NodeRequirement
 from faceloom.runtime.nodes.placement import list_checked_nodes
-from faceloom.runtime.nodes.roster import Resources, bar_node, can_host_worker, list_barred_nodes
+from faceloom.runtime.nodes.roster import Resources, bar_node, can_host_worker, is_checking_nodes, list_barred_nodes
+from faceloom.storage.disk_space import find_scratch_root, is_in_output, make_full_disk_error
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 
-DISK_FULL_MESSAGE = os.strerror(errno.ENOSPC)
+type FullDiskRuling = Literal["wait", "redo"]
+"""Whether an item that met a full disk keeps waiting, or is retried."""
+
+_MAX_TRIES = 8
+"""The run ends when one item has met a full disk this often. A quota, for example, does not show in the free space."""
 _FULL_DISK_GRACE_S = 120.0
 """How long other programs may fill the disks before a file counts as too large."""
 _MAX_WAIT_FOR_WORKERS_S = 3600.0
@@ -44,56 +49,63 @@ class FullDiskEvent(NamedTuple):
         node: The id of the worker's node.
         needs: The resources that the worker reserves, which determine the other nodes that could take the item.
         files: The item's files.
+        error: The error, from :func:`find_full_disk`.
+        times: How often the item has met a full disk.
         waited_s: How long ago it happened.
     """
 
     node: str
     needs: Resources
     files: Sequence[str]
-    waited_s: float = 0.0
-
-
-class FullDiskRuling(NamedTuple):
-    """The decision on an item that met a full disk.
-
-    Attributes:
-        action: Whether the item keeps waiting, is retried or fails.
-        message: The error message if it fails.
-    """
-
-    action: Literal["wait", "redo", "fail"]
-    message: str = ""
+    error: OSError
+    times: int
+    waited_s: float
 
 
 class FullDiskJudge:
     """The driver's arbiter for full disks. It bars a node that is full, or too small for a file that fits on another
     node.
+
+    Args:
+        output: Where the run writes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, output: str) -> None:
+        self._output = output
         self._sizes: dict[str, int] = {}
         self._scratch_by_node: dict[str, ScratchSpace | None] = {}
         """The measurements for the current batch of events. None stands for a node that did not answer."""
 
     def make_rulings(self, events: Sequence[FullDiskEvent]) -> list[FullDiskRuling]:
-        """Return one ruling for each event, based on fresh measurements of the disks."""
+        """Return one ruling for each event, based on fresh measurements of the disks.
+
+        Raises:
+            UserError: If the run cannot go on until the user makes room.
+        """
         self._scratch_by_node = {}
         return list(map(self._rule_on, events))
 
     def _rule_on(self, event: FullDiskEvent) -> FullDiskRuling:
-        """Decide whether one item is retried, waits or fails, and bar its node if that is at fault."""
+        """Decide whether one item is retried or waits, and bar its node if that is at fault."""
+        if is_in_output(event.error, self._output):
+            raise make_full_disk_error(event.error, self._output) from event.error
+        if event.times >= _MAX_TRIES:
+            raise self._make_error(event) from event.error
+
         # If the node is already barred or does not answer, simply try the item again.
         if event.node in list_barred_nodes() or not (spaces := self._measure([event.node])):
-            return FullDiskRuling("redo")
+            return "redo"
 
         # First consider the node itself: it may have space now, or once other workers delete their downloads.
         space = spaces[0]
         needed_bytes = sum(map(self._find_size, event.files))
-        files_text = f"{scrubbed(' and '.join(event.files))} ({needed_bytes / 2**20:.1f} MiB)"
         if space.free >= needed_bytes + MIN_SCRATCH_BYTES:
-            return FullDiskRuling("redo")
+            return "redo"
         if space.max_free >= needed_bytes + MIN_SCRATCH_BYTES and event.waited_s < _MAX_WAIT_FOR_WORKERS_S:
-            return FullDiskRuling("wait")
+            return "wait"
+
+        if not is_checking_nodes():  # No other node can take over.
+            raise self._make_error(event) from event.error
 
         # If the disk is full even without downloads, or the item has no download of known size, the node is at fault.
         if space.max_free < MIN_SCRATCH_BYTES or not needed_bytes:
@@ -108,17 +120,32 @@ class FullDiskJudge:
         }
         spaces = self._measure(other_nodes & checked_nodes.keys())
         if any(other_space.max_free >= needed_bytes + MIN_SCRATCH_BYTES for other_space in spaces):
-            return self._bar(event.node, space.describe(f", which is not enough for {files_text}"))
+            return self._bar(
+                event.node, space.describe(f", which is not enough for {self._describe_files(event.files)}")
+            )
 
         # Wait a little if some disk is large enough in principle, or if a node could not be measured.
         largest_disk_bytes = (
             max(any_space.total for any_space in (space, *spaces)) if len(spaces) == len(other_nodes) else math.inf
         )
         if largest_disk_bytes > needed_bytes and event.waited_s < _FULL_DISK_GRACE_S:
-            return FullDiskRuling("wait")
-        return FullDiskRuling(
-            "fail", f"no node has enough space for {files_text} in its scratch folder (storage.scratch)"
-        )
+            return "wait"
+        raise self._make_error(event) from event.error
+
+    def _make_error(self, event: FullDiskEvent) -> UserError:
+        """Create the error that ends the run. If the item's files are copied, it says how to go on without them."""
+        advice = ""
+        if event.files and (find_scratch_root(event.error) or any(map(self._find_size, event.files))):
+            advice = (
+                f"; if no node has enough space for {self._describe_files(event.files)}, remove that video from the "
+                "footage, or set storage.source_mib below its size, so that only it fails"
+            )
+        return make_full_disk_error(event.error, self._output, advice)
+
+    def _describe_files(self, files: Sequence[str]) -> str:
+        """Return the names of an item's files, with the size of their downloads if that is known."""
+        num_bytes = sum(map(self._find_size, files))
+        return scrubbed(" and ".join(files)) + (f" ({num_bytes / 2**20:.1f} MiB)" if num_bytes else "")
 
     def _bar(self, node: str, reason: str) -> FullDiskRuling:
         """Bar ``node`` until it has scratch space again, and return the ruling to retry the item."""
@@ -129,10 +156,12 @@ class FullDiskJudge:
             reason,
             snapshots=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), min_free_bytes=MIN_SCRATCH_BYTES)],
         )
-        return FullDiskRuling("redo")
+        return "redo"
 
     def _measure(self, nodes: Collection[str]) -> list[ScratchSpace]:
         """Return the scratch space of each node that answers in time. A node is measured only once per batch of events."""
+        if not is_checking_nodes():
+            return [measure_scratch_space(current().config.scratch)]
         calls: dict[str, Ref] = {}
         for node in nodes:
             if node not in self._scratch_by_node:

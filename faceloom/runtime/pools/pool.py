@@ -162,8 +162,6 @@ class Pool[ItemT, ResultT]:
         self._num_failed_starts = 0
         self._num_lost_starts = 0
         self._num_consecutive_failures = 0
-        self.worked_at = -math.inf
-        """When a worker last finished an item without coming under suspicion."""
         self.resize(spec.workers)
 
     @property
@@ -318,7 +316,6 @@ class Pool[ItemT, ResultT]:
             self.replace(worker, None)
             return
         self._num_consecutive_failures = 0
-        self.worked_at = time.monotonic()
         self.gpus.record_success(worker.gpu)
         if verdict.needs_recycling or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])

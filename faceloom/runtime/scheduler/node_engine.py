@@ -234,7 +234,7 @@ class NodeEngine(Engine[Any, Any]):
             if seats != pool.node_quotas:
                 pool.set_node_quotas(seats, strict=pool is self.pools[0])
 
-        # Retry or give up the jobs that were set aside because of a full disk, or let them keep waiting.
+        # Retry the jobs that were set aside because of a full disk, or let them keep waiting.
         self.unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:
@@ -270,14 +270,13 @@ class NodeEngine(Engine[Any, Any]):
         self._turn_deadline = -math.inf
         return False
 
-    def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], message: str) -> bool:
-        """Set the worker's job aside if the error ``message`` reports a full disk, and return whether it was set aside.
+    def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], full_disk: OSError) -> None:
+        """Set aside the job of a worker that has met a full disk.
 
         That also ends the turn, because only the driver knows the other nodes and can decide what to do with the job.
         """
-        if is_parked := super().park(pool, worker, message):
-            self._turn_deadline = -math.inf
-        return is_parked
+        super().park(pool, worker, full_disk)
+        self._turn_deadline = -math.inf
 
     def committed(self, block: int, write_result: Any) -> None:
         """Remember a committed block and the result of its write for the turn's report."""

@@ -1,0 +1,80 @@
+"""A full disk on one machine ends the run, and is never blamed on an item."""
+
+import errno
+import zipfile
+
+import pytest
+
+from faceloom.errors import UserError
+from faceloom.runtime import engine
+from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.nodes import full_disk
+from faceloom.runtime.nodes.check import ScratchSpace
+from tests.runtime.chain import Chain, Item, run
+
+
+@pytest.fixture
+def chain(tmp_path, monkeypatch):
+    monkeypatch.setattr(engine, "RESIZE_INTERVAL_S", 0)
+    monkeypatch.setattr(engine, "TICK_S", 0.01)
+    monkeypatch.chdir(tmp_path)
+    return Chain(tmp_path)
+
+
+def test_a_full_output_ends_the_run_at_once(chain, tmp_path):
+    (tmp_path / "link").symlink_to("the folder")
+    with pytest.raises(UserError, match=r"cannot write to the folder: Disk quota exceeded; free .* same command again"):
+        run(chain, [Item("a", {"work": f"no room for {tmp_path}/link/clips/a.mp4"})])
+    assert len(chain.processes("work", "a")) == 1
+    assert not chain.told
+
+
+def test_a_quota_that_the_free_space_does_not_show_ends_the_run(chain):
+    with pytest.raises(UserError, match=r"scratch folder /fast: Disk quota exceeded.*storage\.scratch"):
+        run(chain, [Item("a", {"work": "no room for /fast/faceloom-1000/1/a.mp4"})])
+    assert not chain.told
+
+
+def test_a_video_that_does_not_fit_is_named_with_a_way_out(chain, tmp_path, monkeypatch):
+    monkeypatch.setattr(full_disk, "measure_scratch_space", lambda _: ScratchSpace("/fast", *[2 << 20] * 3))
+    with zipfile.ZipFile(tmp_path / "in.zip", "w") as archive:
+        archive.writestr("a.mp4", bytes(3 << 20))
+    item = Item("a", {"work": "no room for /fast/faceloom-0/1/a.mp4"})
+    with pytest.raises(UserError, match=r"enough space for \S+/a\.mp4 \(3\.0 MiB\).*storage\.source_mib"):
+        run(chain, [item], files=lambda _: [f"{tmp_path}/in.zip!/a.mp4"])
+    assert len(chain.processes("work", "a")) == 1
+
+
+def test_an_item_waits_for_other_workers_to_delete_their_copies(chain, monkeypatch):
+    spaces = [ScratchSpace("/fast", free, 9 << 20, 9 << 20) for free in (9 << 20, 0, 0)]
+    monkeypatch.setattr(full_disk, "measure_scratch_space", lambda _: spaces.pop())
+    progress = run(chain, [Item("a", {"work": "no room once"})])
+    assert (chain.told, spaces, progress.losses) == ([("a", "made")], [], {})
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        OSError(errno.EDQUOT, "Disk quota exceeded"),
+        RuntimeError("unable to write to file </torch_1>: No space left on device (28)"),
+        ValueError("Error while serializing: I/O error: No space left on device (os error 28)"),
+    ],
+)
+def test_a_full_disk_is_no_failure_however_it_is_wrapped(error):
+    wrapper = UserError("the layer has failed")
+    wrapper.__context__ = error
+    with pytest.raises(OSError, match=r"No space left|quota"):
+        Failure.of(wrapper, "layer", of_item=True)
+
+
+def test_a_video_about_full_disks_can_fail():
+    error = ValueError("No space left on device.mp4 has no video stream")
+    assert Failure.of(error, "probe", of_item=True).error == "ValueError"
+
+
+def test_a_loss_gives_the_systems_reason_without_the_temporary_file():
+    message = Loss("face", 2, "OSError", "[Errno 5] Input/output error: '/tmp/x81.mp4'").message(
+        "video", {"": "fix it"}
+    )
+    assert "Input/output error" in message
+    assert "x81" not in message
