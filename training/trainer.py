@@ -26,9 +26,11 @@ from faceloom.host.gpu.device import gpu_fault
 from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.host.gpu.old_gpus import is_old_gpu
 from faceloom.host.messages.advice import format_next
-from faceloom.lineage.outdated import refuse_missed_takedowns
+from faceloom.lineage.outdated import refuse_outdated
+from faceloom.lineage.uses import RUN_RECORD_FILE
+from faceloom.shards.format.leases import refuse_during_takedown
 from faceloom.shards.loader import resume
-from faceloom.storage.whole_files import remove_folder
+from faceloom.storage.whole_files import file_names, remove_folder
 from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import Batches, TrainingData
 from faceloom.training.batches.prepared import PreparedBatch
@@ -139,11 +141,20 @@ def _train_in_group(job: Job, world: World) -> bool:
         check_ranks(job, world, cleanup)
         failure_watch.connect()
         for root in filter(None, [*job.data, job.held_out]):
-            run_on_rank_zero(world, partial(refuse_missed_takedowns, root))
+            run_on_rank_zero(world, partial(_refuse_unusable_data, job, root))
 
         run = _TrainingRun(RunSetup(_fit_to_gpus(job, world), world), failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
         return run.run_stages()
+
+
+def _refuse_unusable_data(job: Job, root: Path) -> None:
+    """Raise :class:`UserError` if the dataset ``root`` is out of date, or if a new run would begin during a takedown."""
+    # With `resume`, a run that has not begun yet starts afresh.
+    is_resumed = job.resume and RUN_RECORD_FILE in file_names(job.out)
+    if not is_resumed:
+        refuse_during_takedown(root)
+    refuse_outdated(root, only_takedowns=is_resumed)
 
 
 class _TrainingRun:

@@ -24,7 +24,7 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.format.leases import lease_for_writing, refuse_during_takedown
 from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
 from faceloom.shards.side_tables.analysis import list_analysed_blocks
 from faceloom.shards.side_tables.derivative_kinds import REBUILD
@@ -155,8 +155,10 @@ class EarlierBuild:
         """Copy the receipts of the earlier dataset to the new one, unless that already has all their keys.
 
         Raises:
-            UserError: If the new dataset has missed a takedown and already has entries.
+            UserError: If a takedown is at work on the earlier dataset, or if the new dataset has missed one and already
+                has entries.
         """
+        refuse_during_takedown(self.dataset)
         if not read_takedown_keys(self.new).find_lacking(self.read_takedowns().keys):
             return
         make_folder(self.new)
@@ -176,11 +178,19 @@ class EarlierBuild:
         """Record in each of the two datasets that the new one was made from the earlier one.
 
         Call this before the new dataset's first block is written, and again when it is complete and has an id.
+
+        Raises:
+            UserError: If a takedown is at work on the earlier dataset, or has ended since its receipts were passed on.
         """
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record.id if record and record.complete else None
         register_derivative(self.dataset, Derivative.from_output(self.dataset, REBUILD, self.new, new_id))
         record_origin(self.new, self.dataset)
+        refuse_during_takedown(self.dataset)
+        if read_takedown_keys(self.new).find_lacking(read_takedown_keys(self.dataset).keys):
+            raise UserError(
+                f"a takedown has changed {self.dataset} since this command began; run the same command again"
+            )
 
     def list_notes(self) -> list[str]:
         """Return notes to show before the run: that the earlier build has no stored analysis, or that it had takedowns."""

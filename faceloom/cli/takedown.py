@@ -13,6 +13,7 @@ user to do. It uses these terms:
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -147,23 +148,24 @@ def takedown(
 
     The exit code is 1 if the takedown is incomplete. The last lines of the output then say what is left to do.
     """
-    from faceloom.takedown.derivatives.reach import TakedownReach
+    from faceloom.takedown.derivatives.reach import TakedownReach, reserve_reach
     from faceloom.takedown.derivatives.takedown import TakedownPlan
     from faceloom.takedown.findings import Request
-    from faceloom.takedown.takedown import reserved
 
     # The request's fields are in this order. If it names nothing, earlier takedowns are applied to all the datasets.
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
 
-    with cluster_with_progress("searching" if plan else "taking down", address):
-        # The *reach* is the datasets and derivatives that will be cleaned. `reserved` locks the datasets against other
-        # commands, which a dry run need not do. `findings.found` says for each dataset what is to be removed.
-        reach = TakedownReach(datasets, everywhere=everywhere)
-        with reserved([] if plan else reach.datasets):
-            takedown_plan = TakedownPlan(reach, datasets, request, checked=checked)
-            for findings in () if as_json else takedown_plan.findings.found:
-                _print_lines(_iter_dataset_lines(takedown_plan, findings, is_dry_run=plan))
-            receipts, lines = ({}, []) if plan else takedown_plan.carry_out(reason)
+    with cluster_with_progress("searching" if plan else "taking down", address), ExitStack() as leases:
+        # The *reach* is the datasets and derivatives that will be cleaned. `reserve_reach` locks the datasets against
+        # other commands, which a dry run need not do. `findings.found` says for each dataset what is to be removed.
+        if plan:
+            reach = TakedownReach(datasets, everywhere=everywhere)
+        else:
+            reach = leases.enter_context(reserve_reach(datasets, everywhere=everywhere))
+        takedown_plan = TakedownPlan(reach, datasets, request, checked=checked)
+        for findings in () if as_json else takedown_plan.findings.found:
+            _print_lines(_iter_dataset_lines(takedown_plan, findings, is_dry_run=plan))
+        receipts, lines = ({}, []) if plan else takedown_plan.carry_out(reason)
     if as_json:
         print_json(
             [

@@ -42,7 +42,7 @@ from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.sync import apply_takedowns_on_refusal, sync_with_dataset
 from faceloom.exports.updates.writer import apply_changes
 from faceloom.landmarks.control import choose_thickness
-from faceloom.lineage.outdated import refuse_missed_takedowns
+from faceloom.lineage.outdated import refuse_outdated
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.tasks import map_tasks
@@ -50,6 +50,7 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_RECORD_NAME
 from faceloom.shards.format.dataset_path import find_dataset
+from faceloom.shards.format.leases import refuse_during_takedown
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people_of_samples import has_people
@@ -213,7 +214,7 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
         if existing is not None:
             options = options.inherit(existing, "export-clips")
         base = DatasetRecord.load_complete(dataset)
-        refuse_missed_takedowns(dataset, base)
+        refuse_outdated(dataset, base)
         config = recorded_config(base.config)
         options = options.validate(trainer, dataset, config)
         drivers = Drivers(location(options.pairs)) if target.paired and options.pairs is not None else None
@@ -321,14 +322,15 @@ def _make_plan(
         try:
             if is_new:
                 record = _create_export(dataset, out, record, num_samples)
-            _set_up_export(dataset, out, record, choice)
+            _set_up_export(dataset, base, out, record, choice)
         except OSError as error:
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
         split_notes = split.store(dataset) if split else []
         if not is_new:
-            num_unknown = applied_changes.unknown
+            takedown_changes = applied_changes
             applied_changes = apply_changes(dataset, out, record, update_plan, relist=not retry and is_moved(out))
-            applied_changes.unknown += num_unknown
+            applied_changes.unknown += takedown_changes.unknown
+            applied_changes.discarded += takedown_changes.discarded
             # The update marks an export as incomplete if its tar shards still have to change.
             record = read_record(out) if record.target.packed else record
         applied_changes.split_notes = split_notes
@@ -379,13 +381,19 @@ def _create_export(dataset: Path, out: Path, record: ExportRecord, num_samples: 
     return record
 
 
-def _set_up_export(dataset: Path, out: Path, record: ExportRecord, choice: ExportClipChoice | None) -> None:
+def _set_up_export(
+    dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, choice: ExportClipChoice | None
+) -> None:
     """Register an export with its dataset, store its selection if it has one, and create the trainer's folders.
 
     A build's own export is not registered, because it is found by its location.
+
+    Raises:
+        UserError: If a takedown is at work on the dataset, or has changed it since its record ``base`` was read.
     """
     if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
         register_derivative(dataset, Derivative.from_output(dataset, "export", out))
+    refuse_during_takedown(dataset, base)
     if choice is not None:
         choice.save(out)
     for folder in record.target.folders:

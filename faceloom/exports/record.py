@@ -41,6 +41,8 @@ class ExportRecord(ExportOrigin):
     """The fingerprint of the video pairs, if the model learns from pairs."""
     complete: bool = False
     """Whether the export is finished. It is False while an update is in progress, or clips remain to be extracted."""
+    complete_before_takedown: bool = Field(False, exclude_if=lambda was_complete: not was_complete)
+    """Whether the export is unfinished only because a takedown is cleaning it, or was interrupted at that."""
     where: str | None = Field(None, exclude_if=lambda where: where is None)
     """The SQL condition that was passed to ``--where``."""
     crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
@@ -96,7 +98,8 @@ class ExportRecord(ExportOrigin):
 
         The revision is raised only then, because the work that an earlier one calls for may be interrupted.
         """
-        return self.model_copy(update={"complete": True, "revision": max(self.revision, EXPORT_REVISION)})
+        revision = max(self.revision, EXPORT_REVISION)
+        return self.model_copy(update={"complete": True, "complete_before_takedown": False, "revision": revision})
 
     @property
     def gets_stills(self) -> bool:

@@ -80,6 +80,7 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
             "licences",
             "revision",
             "takedowns",
+            "complete_before_takedown",
             "shards",
             "dataset_id",
         )

@@ -12,6 +12,7 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.leases import refuse_during_takedown
 from faceloom.shards.side_tables.derivative_kinds import Kind
 from faceloom.shards.side_tables.derivatives import (
     Derivative,
@@ -124,9 +125,13 @@ def link_repack(root: Path, source: Path) -> None:
 
 
 def register_evaluation(root: Path, folder: Path) -> None:
-    """Record in the dataset ``root`` and in its originals that an evaluation's ``folder`` holds copies of its samples."""
+    """Record in the dataset ``root`` and in its originals that an evaluation's ``folder`` holds copies of its samples.
+
+    Raises :class:`UserError` if a takedown is at work on one of them.
+    """
     for path in (root, *find_originals(root, DatasetRecord.load(root))):
         register_derivative(path, Derivative.from_output(path, "evaluation", folder))
+        refuse_during_takedown(path)
 
 
 def _find_neighbouring_originals(root: Path, record: DatasetRecord) -> Iterator[tuple[Path, DatasetRecord]]:

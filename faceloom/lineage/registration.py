@@ -26,6 +26,7 @@ from faceloom.lineage.originals import (
 from faceloom.lineage.ownership import find_other_owner
 from faceloom.lineage.uses import LINEAGE_FILE, RUN_RECORD_FILE, read_stored_uses, read_uses, write_uses
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.leases import refuse_during_takedown
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.storage.whole_files import file_names, remove_files, resolve
 
@@ -41,15 +42,21 @@ def record_run(run: Path, search_paths: Sequence[Path], *, is_new: bool) -> None
         run: The run's folder.
         search_paths: Further folders in which its datasets may be, in case they have moved.
         is_new: Whether the run starts afresh. A lineage file that is already in the folder is then discarded.
+
+    Raises:
+        UserError: If the run is new and a takedown is at work on one of its datasets, so that it may not see the run.
     """
     try:
         if is_new and any(read_stored_uses(run)):  # The file belongs to an earlier run in this folder.
             remove_files([run / LINEAGE_FILE])
-        _record_run(run, search_paths, is_training=True)
+        datasets = _record_run(run, search_paths, is_training=True)
     except UNREADABLE as error:
         logger.warning(
             "cannot record which data the run %s uses, so pass the run to any later takedown yourself: %s", run, error
         )
+        return
+    for root in datasets if is_new else ():
+        refuse_during_takedown(root)
 
 
 def adopt_derivatives(root: Path) -> None:
@@ -121,13 +128,16 @@ def _find_runs(root: Path) -> set[Path]:
     return runs
 
 
-def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -> None:
+def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -> DatasetsByPath:
     """Update a run's lineage file with the present locations of its datasets, and register the run with each of them.
 
     Args:
         search_paths: Further folders in which the datasets may be.
         is_training: Whether the run itself is calling. Its first such call overwrites existing registrations, and warns
             if the data of an earlier run cannot be found.
+
+    Returns:
+        The datasets that were found.
     """
     is_first = is_training and LINEAGE_FILE not in file_names(run)
     uses = []
@@ -152,3 +162,4 @@ def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -
         )
     if uses:
         write_uses(run, uses)
+    return datasets

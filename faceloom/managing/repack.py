@@ -30,12 +30,13 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.curation.card.card import update_card
 from faceloom.curation.card.sections import CHECKS_KEY, inherit_checks, summarise_spot_checks
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.lineage.originals import link_repack
-from faceloom.lineage.outdated import refuse_missed_takedowns
+from faceloom.lineage.outdated import OriginalChanges, find_changes, refuse_outdated
 from faceloom.lineage.registration import adopt_derivatives
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.contents.carry_over import DerivedDataset
@@ -112,6 +113,7 @@ def repack(
     take: str | None = None,
     seed: int | None = None,
     scope: str = "training",
+    renew: bool = False,
 ) -> RepackResult:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
@@ -135,6 +137,8 @@ def repack(
         scope: ``"training"`` takes the samples that training uses. It writes each sample's caption, prompt and person
             into ``meta.json``, and copies no face embeddings. ``"not_dropped"`` also takes worse copies and people who
             were not chosen.
+        renew: Whether ``dataset`` may be a repack that is out of date. The new one then lacks the samples that its
+            originals have dropped, and has their corrected licences.
 
     Raises:
         UserError: If ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no sample is selected.
@@ -151,7 +155,8 @@ def repack(
     # Add the missing links between the dataset, its earlier repacks and the runs on them. Do so before `out` is
     # checked: if it is such a repack, the user may delete it after the error, and with it the only link to those runs.
     adopt_derivatives(dataset)
-    record, layers = open_source(dataset, out)
+    record, layers = open_source(dataset, out, renew=renew)
+    changes = find_changes(dataset, record) if renew else OriginalChanges(dataset)
     sample_table = SampleTable(dataset, record)
     held_out = None
     notes: tuple[str, ...] = ()
@@ -163,14 +168,19 @@ def repack(
     if checks := inherit_checks(summarise_spot_checks(dataset, record, sample_table.read_left_out)):
         origin[CHECKS_KEY] = checks
     earlier_origin = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
+    if renew and (fraction := record.config.get("repacked_from", {}).get("hold_out_people")) is not None:
+        origin["hold_out_people"] = fraction  # A renewed half of a split is still such a half.
 
     with ExitStack() as open_datasets:
         # Each new dataset is completed only when this block ends. ``stored_layers[0]`` is the base layer.
-        new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, out))}
+        new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, record, out))}
         stored_layers = _load_ledgers(dataset, record, layers)
         selected_rows, scope_notes = _restrict_to_scope(
             sample_table, stored_layers[0], _select_rows(sample_table, stored_layers[0], where, scope), scope
         )
+
+        if renew:
+            stored_layers[0], selected_rows = _apply_changes(stored_layers[0], selected_rows, changes)
 
         # Apply the limits. ``traits`` describes all samples of the dataset, such as their person and source, and both
         # masks are over its rows.
@@ -188,7 +198,9 @@ def repack(
         if hold_out_people is not None:
             held_out_path = out.with_name(out.name + HELD_OUT_SUFFIX)
             refuse_existing(held_out_path)
-            new_datasets[held_out_path] = open_datasets.enter_context(create_derived_dataset(dataset, held_out_path))
+            new_datasets[held_out_path] = open_datasets.enter_context(
+                create_derived_dataset(dataset, record, held_out_path)
+            )
             origin["hold_out_people"] = hold_out_people
             split = split_people(
                 dataset, record, stored_layers[0].rows.take(selected_rows), out, hold_out_people, shuffle or 0
@@ -226,7 +238,11 @@ def repack(
             new_dataset = new_datasets[path]
             layer_blocks = [(layer, blocks) for layer in stored_layers]
             new_dataset.record = _write_dataset(
-                sample_table, new_dataset.folder, record.model_copy(update=record_changes), layer_blocks
+                sample_table,
+                new_dataset.folder,
+                record.model_copy(update=record_changes),
+                layer_blocks,
+                licences=changes.licences,
             )
 
     # The new datasets are now in place, so the original can record them and the split.
@@ -259,7 +275,7 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
     dataset = location(dataset)
     out = location(out)
     record, layers = open_source(dataset, out)
-    with create_derived_dataset(dataset, out) as new_dataset:
+    with create_derived_dataset(dataset, record, out) as new_dataset:
         _, *other_layers = _load_ledgers(dataset, record, layers)
         stored_base = KeyedLayer.read(dataset, record)
         rows = stored_base.rows
@@ -288,19 +304,22 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
     return _summarise_repack(int(np.count_nonzero(is_kept)), len(base_blocks), (base, *other_layers), layers)
 
 
-def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[LayerRecord]]:
+def open_source(dataset: AnyPath, out: AnyPath, *, renew: bool = False) -> tuple[DatasetRecord, list[LayerRecord]]:
     """Load the record of a dataset that is to be copied to ``out``, and the records of its layers, complete or not.
 
+    Args:
+        renew: Whether the caller applies the drops and corrected licences of the dataset's originals.
+
     Raises:
-        UserError: If the dataset is missing or incomplete, if its build is unfinished, if it has missed a takedown in
-            one of its originals, or if ``out`` exists.
+        UserError: If the dataset is missing, incomplete or out of date, if its build is unfinished, or if ``out``
+            exists.
     """
     dataset = location(dataset)
     out = location(out)
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
     refuse_unfinished_build(dataset, record.checksum)
-    refuse_missed_takedowns(dataset, record)
+    refuse_outdated(dataset, record, only_takedowns=renew)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 
@@ -396,12 +415,31 @@ def _restrict_to_scope(
     return row_indices[~is_left_out], (note,)
 
 
+def _apply_changes(
+    base: StoredLayer, row_indices: npt.NDArray[np.int64], changes: OriginalChanges
+) -> tuple[StoredLayer, npt.NDArray[np.int64]]:
+    """Return the base layer with the corrected licences, and the row indices without those of the dropped samples.
+
+    Raises:
+        UserError: If no sample is left.
+    """
+    clip_ids = base.rows["clip_id"].to_pylist()
+    row_indices = row_indices[[clip_ids[row] not in changes.dropped_ids for row in row_indices]]
+    if not len(row_indices):
+        raise UserError(f"all selected samples were dropped in {changes.changed_original}; select other samples")
+    if changes.licences:
+        licences = [*map(changes.licences.get, clip_ids, base.rows["licence"].to_pylist(), strict=True)]
+        base = replace(base, rows=with_columns(base.rows, licence=pa.array(licences, pa.string())))
+    return base, row_indices
+
+
 def _write_dataset(
     table: SampleTable,
     out: Path,
     record: DatasetRecord,
     layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]],
     is_whole_ledger: bool = False,
+    licences: Mapping[str, str] | None = None,
 ) -> DatasetRecord:
     """Write all files of the new dataset except ``dataset.json``, and return the record that belongs in that file.
 
@@ -410,6 +448,7 @@ def _write_dataset(
         record: The new record, which does not list the new files yet.
         layers: Each layer to copy, with the indices of its rows for each new block. The base comes first.
         is_whole_ledger: Whether the blocks have all rows of the source's ledger, and not only selected samples.
+        licences: The licences that differ from those in the source, by sample id.
     """
     make_folder(out)
     (base, base_blocks), *other_layers = layers
@@ -423,7 +462,12 @@ def _write_dataset(
         base_blocks,
         [*((*META_JSON_COLUMNS, "source_key") if record.has_labels else COLUMNS), *table.corrected_meta_keys],
     )
-    in_meta = record.has_labels or bool(table.corrected_meta_keys)
+    if licences:
+        labels = (
+            [row | {"licence": licences[row["clip_id"]]} if row["clip_id"] in licences else row for row in rows]
+            for rows in labels
+        )
+    in_meta = record.has_labels or bool(table.corrected_meta_keys or licences)
     record_changes = copy_blocks(base, out, base_blocks, record.config_fingerprint, labels, in_meta=in_meta)
 
     # The new dataset has no past, so clear the earlier checksums, the changes and the takedowns of the original.

@@ -22,7 +22,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.lineage.outdated import refuse_missed_takedowns
+from faceloom.lineage.outdated import refuse_outdated
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
 from faceloom.reading.search import get_query_vector, read_best_matches, score_samples
@@ -306,11 +306,11 @@ class Dataset:
         return table
 
     def check_scope(self, record: DatasetRecord, scope: Scope) -> None:
-        """Raise :class:`UserError` if the build has not yet decided who is in ``scope``, or has missed a takedown."""
+        """Raise :class:`UserError` if the build has not yet decided who is in ``scope``, or it is out of date."""
         # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
         if scope != "stored" and record.complete:
             refuse_unfinished_build(self.path, record.checksum)
-            refuse_missed_takedowns(self.path, record, searches_buckets=False)
+            refuse_outdated(self.path, record, searches_buckets=False)
 
     def read_checksum(self) -> str:
         """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""
@@ -346,7 +346,7 @@ class Dataset:
 
         table = self._read_selectable_table("stored" if state else scope)
         if state and scope != "stored":
-            refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
+            refuse_outdated(self.path, table.record, only_takedowns=True, searches_buckets=False)
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
             samples := open_samples(

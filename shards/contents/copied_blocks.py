@@ -117,7 +117,7 @@ def copy_blocks(
         blocks: For each new block, the indices of its rows in ``layer.rows``.
         run: Identifies what made the layer. Each fragment stores it.
         labels: For each new block, rows with ``clip_id``, ``caption``, ``caption_from`` and possibly more columns.
-            Captions also go into the samples' ``meta.json``.
+            Captions also go into the samples' ``meta.json``, and a ``licence`` into the ledger.
         in_meta: Also store the other columns of ``labels`` in ``meta.json``.
 
     Returns:
@@ -160,6 +160,10 @@ def _copy_block(
     captions = {
         clip_id: Caption(row["caption"], row["caption_from"]) for clip_id, row in labels.items() if row["caption"]
     }
+    if licences := {clip_id: row["licence"] for clip_id, row in labels.items() if "licence" in row}:
+        old_licences = zip(rows["clip_id"].to_pylist(), rows["licence"].to_pylist(), strict=True)
+        new_licences = pa.array([licences.get(clip_id, licence) for clip_id, licence in old_licences], pa.string())
+        rows = rows.set_column(rows.schema.get_field_index("licence"), rows.schema.field("licence"), new_licences)
     if captions:
         write_captions(out, job.number, captions)
     layer = replace(layer, rows=rows if moved_sources is None else moved_sources.update_paths(rows), block=job.blocks)

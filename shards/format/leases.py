@@ -5,15 +5,20 @@ independently. Whatever writes to a dataset holds a lease from :func:`lease_for_
 
 A writer takes its lease, then looks for a takedown. A takedown takes the main lease, then looks for writers. So at
 least one of them sees the other, even if the writer's share is new.
+
+A command that makes a derivative, such as a repack, needs no lease on the dataset, which may be read-only. It records
+the derivative in the dataset, then calls :func:`refuse_during_takedown`. A takedown lists the derivatives only once it
+holds the main lease. So here too, at least one of them sees the other.
 """
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from faceloom.errors import UserError
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path, read_holder
-from faceloom.shards.dataset import TRIAL_FOLDER
+from faceloom.shards.dataset import TRIAL_FOLDER, DatasetRecord
 
 _TAKEDOWN_COMMAND = "takedown"
 
@@ -46,18 +51,30 @@ def lease_for_takedown(root: Path) -> Iterator[None]:
         yield
 
 
+def refuse_during_takedown(root: Path, record: DatasetRecord | None = None) -> None:
+    """Raise :class:`UserError` if a takedown is at work on the dataset ``root``. One that was killed does not count.
+
+    Args:
+        record: The dataset's record as the caller has read it. A takedown that has ended since is then refused too.
+    """
+    # `holder.doing` is the name of the command that holds a lease.
+    holder = read_holder(lease_path(root))
+    if holder is not None and holder.doing == _TAKEDOWN_COMMAND and holder.alive is not False:
+        _raise_if_held(lease_path(root), _TAKEDOWN_COMMAND)
+    if record is not None and DatasetRecord.load(root).removals != record.removals:
+        raise UserError(f"a takedown has changed {root} since this command began; run the same command again")
+
+
 class _ShareLease(Lease):
     """The lease on one share of a dataset. Entering it also fails while a takedown holds the main lease."""
 
     def __enter__(self) -> Lease:
         super().__enter__()
 
-        # Release this lease again if the check raises. `holder.doing` is the name of the command that holds a lease.
+        # Release this lease again if the check raises.
         with ExitStack() as on_error:
             on_error.push(self)
-            main_lease_path = lease_path(self.path.parent)
-            if (holder := read_holder(main_lease_path)) is not None and holder.doing == _TAKEDOWN_COMMAND:
-                _raise_if_held(main_lease_path, self.command)
+            refuse_during_takedown(self.path.parent)
             on_error.pop_all()
         return self
 

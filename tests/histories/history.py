@@ -543,7 +543,10 @@ class History(RuleBasedStateMachine):
             self.reader = self.model.list_samples() and Reader(self.studio.dataset, cache)
 
     def make_room(self):
-        self.model.made.append(name := f"made{len(self.told)}")
+        name = f"made{len(self.told)}"
+        while name in self.model.made:
+            name += "x"
+        self.model.made.append(name)
         storage.make_folder(self.base / name)
         return self.base / name / "it"
 

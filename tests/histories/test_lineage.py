@@ -153,18 +153,26 @@ def test_the_faces_of_another_build_are_compared_or_said_to_be_unknown(talks, la
 def test_a_run_says_how_its_repack_is_outdated(talks):
     training = repack(talks, "a", "a", of=repack(talks, "whole"))
     talks.decide("drop", 2)
-    assert "outdated" not in train_briefly("first", training)
+    talks.put("c", 4, 5)
+    talks.write_list("path,licence", "a.mp4,unknown", "b.mp4,CC0", "c.mp4,CC0")
+    talks.build()
+    assert "2 samples were added" in (told := train_briefly("first", training))
+    assert "out of date" not in told
 
     talks.decide("drop", 0)
-    talks.put("c", 4, 5)
     talks.write_list("path,licence", "a.mp4,CC BY", "b.mp4,CC0", "c.mp4,CC0")
     talks.build()
-    changes = "1 sample was dropped, replaced or excluded, 2 samples were given another licence, 2 samples were added;"
-    assert f"packs/a is outdated: in {talks.dataset}, {changes}" in train_briefly("second", training)
+    changes = f"packs/a is out of date: in {talks.dataset}, 1 sample was dropped or replaced and 1 sample was given"
+    for resume in (False, True):
+        with pytest.raises(UserError, match=re.escape(changes)):
+            train_briefly("second", training, resume=resume)
+    assert changes in train_briefly("first", training, steps=2, resume=True)
 
     take_down_unseen(talks, "a.mp4")
     make_released(talks)
-    assert "the build that packs/a was repacked from was not found" in train_briefly("third", training)
+    assert "packs/a may be out of date: the build that it was repacked from was not found" in train_briefly(
+        "third", training
+    )
     with pytest.raises(UserError, match="2 samples that were taken down"):
         train_briefly("fourth", training.rename("beside the build"))
 

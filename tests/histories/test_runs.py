@@ -3,6 +3,8 @@
 import shutil
 from dataclasses import dataclass
 
+import pytest
+
 from faceloom.errors import UserError
 from tests.histories.history import History, run_histories
 from tests.histories.runs import TRAINABLE, encode, take_down, train_briefly
@@ -54,7 +56,9 @@ class TrainingHistory(History):
         self.repacks[self.model.made[-1]] = len(self.unused)
 
     def repack_again(self, name):
-        self.succeed("shards repack", "--out", self.make_room(), dataset=self.base / name / "it")
+        if not takes_below(repack := self.base / name / "it") & {sample[0] for sample in self.model.list_samples()}:
+            return
+        self.succeed("shards repack", "--renew", "--out", self.make_room(), dataset=repack)
         self.repacks[self.model.made[-1]] = self.repacks[name]
 
     def branch(self, name):
@@ -68,6 +72,10 @@ class TrainingHistory(History):
             data, held_out = self.base / name / "it", next((self.base / name).glob("*-held-out"), None)
         share = 0.5 * (name == "out" and len(list_people(wanted)) > 1 and self.random.random() < 0.7)
         start = parent and self.base / parent
+        if name != "out":
+            data, held_out = (half and self.renew(half, wanted, out) for half in (data, held_out))
+            if not data:
+                return
         try:
             told = train_briefly(out, data, held_out=held_out, parent=start, hold_out_people=share)
         except UserError as error:
@@ -84,12 +92,26 @@ class TrainingHistory(History):
         own = wanted - held if name == "out" else takes_below(data)
         self.runs[out.name] = run = Run(own | (self.runs[parent].learned if parent else set()), held)
 
-        is_outdated = name != "out" and (not own | held <= wanted or self.repacks[name] != len(self.unused))
+        assert own | held <= wanted
+        has_grown = name != "out" and self.repacks[name] != len(self.unused)
         is_shared = bool(list_people(run.learned - self.model.erased) & list_people(held))
-        assert ("is outdated" in told, " shares " in told) == (is_outdated, is_shared)
+        assert (" added to the build " in told, " shares " in told) == (has_grown, is_shared)
         assert "was not found" not in told
         assert not (run.learned - self.model.erased) & held
-        self.tally.update({"outdated": is_outdated, "shared": is_shared, "in place": bool(share)})
+        self.tally.update({"grown": has_grown, "shared": is_shared, "in place": bool(share)})
+
+    def renew(self, repack, wanted, run):
+        """Return the repack, or its renewal if it has dropped samples, or None if it has no others."""
+        if (takes := takes_below(repack)) <= wanted:
+            return repack
+        with pytest.raises(UserError, match="is out of date"):
+            train_briefly(run, repack)
+        self.tally["out of date"] += 1
+        if not takes & wanted:
+            return None
+        self.succeed("shards repack", "--renew", "--out", renewed := self.make_room(), dataset=repack)
+        assert takes_below(renewed) == takes & wanted
+        return renewed
 
     def delete_folder(self, name):
         shutil.rmtree(self.base / name)

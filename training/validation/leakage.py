@@ -29,7 +29,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.faces import find_lookalike_tracks
 from faceloom.lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
-from faceloom.lineage.outdated import describe_outdated
+from faceloom.lineage.outdated import find_changes
 from faceloom.lineage.uses import DatasetUse, hash_samples, list_uses, read_uses
 from faceloom.people.sources import list_sample_people
 from faceloom.shards.dataset import DatasetRecord
@@ -83,7 +83,7 @@ def list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -
         held_out: The validation dataset, if there is one.
     """
     roots = [*dict.fromkeys(filter(None, [*data, held_out]))]
-    notes = [describe_outdated(root) for root in roots]
+    notes = [find_changes(root).describe() for root in roots]
     try:
         if held_out is not None:
             notes.extend(_iter_overlap_notes(read_uses(run, roots, include_rehearsals=True), roots, held_out))

@@ -44,6 +44,8 @@ class ExportChanges:
     """
     unexplained: list[str] = field(default_factory=list)
     """The ids in the names of files that :func:`remove_strays` has left alone, because the dataset does not know them."""
+    discarded: list[Path] = field(default_factory=list)
+    """The backups of edited files that a takedown has deleted, because they may name what it removes."""
     changed_sides: int = 0
     """The number of exported clips that have moved between validation and training."""
     split_notes: list[str] = field(default_factory=list)
@@ -92,6 +94,11 @@ class ExportChanges:
             yield (
                 f"note: {pluralize(len(backups), 'file')} that you had edited had to be regenerated; your version "
                 f"was backed up, for example as {backups[0]}; {advice}"
+            )
+        if self.discarded:
+            yield (
+                f"note: your edits to {pluralize(len(self.discarded), 'file')}, such as {self.discarded[0].stem}, were "
+                "discarded without a backup, because they may describe removed footage; repeat those that you need"
             )
         if (
             self.format_summary()

@@ -33,6 +33,8 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, check_files: bo
             update for rows without their files.
     """
     record = read_record(out)
+    if scope == "takedowns" and record.complete_before_takedown:  # This call resumes an interrupted takedown.
+        record = record.model_copy(update={"complete": True})
     base = DatasetRecord.load(dataset)
 
     # The last choice of clips is read only for --silent-share, because only the chosen clips count towards that

@@ -19,7 +19,7 @@ import pyarrow as pa
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.exports.clip_files import mark_files_dirty, recover_dirty_files, remove_files, sync_files_with_rows
 from faceloom.exports.migrations.fragments import keep_drivers_unknown
-from faceloom.exports.mirror import OUTCOMES, update_catalogue
+from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import (
     SIDE_COLUMN,
     drivers_of,
@@ -43,11 +43,17 @@ from faceloom.exports.states import (
     ExportSide,
     read_state,
 )
+from faceloom.exports.storage import find_files
 from faceloom.exports.targets.dataset_toml import lacks_generated_copy
 from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.actions import ClipUpdateAction, ExportUpdatePlan
-from faceloom.exports.updates.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
+from faceloom.exports.updates.edits import (
+    EDITED_BACKUP_GLOB,
+    back_up_edited_lists,
+    back_up_edited_texts,
+    remove_edited_backups,
+)
 from faceloom.exports.updates.migrations import has_outdated_configurations
 from faceloom.exports.updates.prompts import roll_back_interrupted_prompts, sync_prompts
 from faceloom.exports.updates.report import ExportChanges
@@ -60,7 +66,7 @@ from faceloom.runtime.failures import make_write_error
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import file_names, remove_folder, remove_temporaries
+from faceloom.storage.whole_files import file_names, files_below, is_temporary, remove_folder, remove_temporaries
 
 _WAITING_REASON = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
 
@@ -129,7 +135,8 @@ class _UpdateWriter:
             (changes.scope == "review" and not changes.stale_blocks)
             or len(changes.blocks) == changes.base.manifest.blocks
         )
-        self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
+        is_complete = record.complete and has_all_clips
+        self._record = record.model_copy(update={"complete": is_complete, "complete_before_takedown": False})
         # The record as it was before this update, and as it currently is on disk.
         self._before = self._stored_record = read_record(out)
         self._applied_changes = ExportChanges()
@@ -158,13 +165,19 @@ class _UpdateWriter:
         scope = self._changes.scope
 
         # Clean up after a run that may have been killed.
+        if scope != "run":  # An update comes before each run.
+            self._remove_temporaries()
         if not self._before.complete:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
+        if scope != "takedowns":  # A takedown could not finish what this update begins.
+            self._store(self._stored_record.model_copy(update={"complete_before_takedown": False}))
+        earlier_backups = find_files(out, EDITED_BACKUP_GLOB) if scope == "takedowns" else []
 
         # The lists of an incomplete export are usually left to the run that extracts its clips. No such run may come after
         # an update with the scope "takedowns" or "review", so that update writes them itself.
-        if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
+        has_current_lists = self._before.complete and self._record.complete
+        if relist or self._changes.actions or (not has_current_lists and scope in ("takedowns", "review")):
             self._begin_change()
         elif not self._record.complete:
             self._mark_incomplete()
@@ -188,12 +201,23 @@ class _UpdateWriter:
                 self._update_configurations()
             update_catalogue(out)
         self._store(self._record)
+        if scope == "takedowns":
+            backups = (*earlier_backups, *self._applied_changes.copies)
+            self._applied_changes.discarded = [path for path in backups if not path.exists()]
 
         # If it is not known where a trainer keeps its cache, it may have one anywhere.
         cache_folders = {cache.partition("/")[0] for cache in target.caches}
         return replace(
             self._applied_changes, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
         )
+
+    def _remove_temporaries(self) -> None:
+        """Delete the temporary files of killed commands. Those of a complete export can only be at its top."""
+        if self._before.complete or is_remote(self._out):
+            remove_temporaries(self._out)
+            return
+        for file in filter(is_temporary, files_below(self._out)):
+            file.unlink(missing_ok=True)
 
     def _update_configurations(self) -> None:
         """Write the unedited configurations of a complete export again, although its clips have not changed."""
@@ -239,7 +263,8 @@ class _UpdateWriter:
             # still those for which the file was written.
             if lacks_generated_copy(self._out):
                 self._write_lists(unchanged=True)
-        self._store(self._stored_record.model_copy(update={"complete": False}))
+        update = {"complete": False, "complete_before_takedown": self._changes.scope == "takedowns"}
+        self._store(self._stored_record.model_copy(update=update))
 
     def _store(self, record: ExportRecord) -> None:
         """Write ``record`` as the export's record, unless it equals the stored one."""
@@ -291,7 +316,7 @@ class _UpdateWriter:
     def _erase_traces(self) -> None:
         """Delete whatever else may show or name something that was taken down.
 
-        This covers stills, entries of the stored selection, the folder :data:`UNKNOWN`, backups, temporary files, logs
+        This covers stills, entries of the stored selection, the folder :data:`UNKNOWN`, backups, logs
         and, in an incomplete export, files without a row.
         """
         out = self._out
@@ -310,12 +335,9 @@ class _UpdateWriter:
         if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
             sync_files_with_rows(out, self._target)
 
-        if self._has_changed:
-            for folder in (out, out / OUTCOMES):
-                remove_temporaries(folder)
-            if log_file := logs.default_file(out, "export"):
-                for path in log_file.parent.glob(f"{log_file.name}*"):
-                    path.unlink()
+        if self._has_changed and (log_file := logs.default_file(out, "export")):
+            for path in log_file.parent.glob(f"{log_file.name}*"):
+                path.unlink()
 
     def _remove_stray_files(self) -> None:
         """Compare all files with the rows, and remove the *strays*, which disagree with them.

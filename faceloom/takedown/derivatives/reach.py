@@ -10,6 +10,7 @@ A repack's *held-out half* is the validation dataset that was split off when it 
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -29,6 +30,7 @@ from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivati
 from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.storage.whole_files import file_names, remove_files, resolve
+from faceloom.takedown.takedown import reserved
 
 _AHEAD_PROBLEM = (
     "it contains clips that are unknown to {}; add the newer dataset to the command, or add this export, which "
@@ -204,6 +206,25 @@ class TakedownReach:
             if derivative.origin not in known_origins:
                 self.derivatives.append(derivative)
                 self._new_locations.append((derivative, None))
+
+
+@contextmanager
+def reserve_reach(named: Sequence[Path], *, everywhere: bool) -> Iterator[TakedownReach]:
+    """Yield what a takedown reaches, and keep other commands away from all its datasets during the ``with`` block.
+
+    The arguments are those of :class:`TakedownReach`. Each dataset's derivatives are listed while its lease is held. So
+    a command that makes another one is either in the list, or sees the lease and stops.
+    """
+    with ExitStack() as leases:
+        datasets = [folder for folder in named if find_folder_kind(folder) is None]
+        reserved_paths: set[Path] = set()
+        while True:
+            leases.enter_context(reserved(datasets))
+            reserved_paths.update(map(resolve, datasets))
+            reach = TakedownReach(named, everywhere=everywhere)
+            if not (datasets := [root for root in reach.datasets if resolve(root) not in reserved_paths]):
+                break
+        yield reach
 
 
 def _find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:

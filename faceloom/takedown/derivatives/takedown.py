@@ -83,7 +83,6 @@ class TakedownPlan:
     def __init__(self, reach: TakedownReach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach = reach
         self._request = request
-        # This cache is only for the plan. The reach's cache is not shared, as it was filled before any lease was held.
         self._load_record = cache(DatasetRecord.load)
         self._samples_by_run = {run: self._find_run_samples(run) for run in reach.list_holding("run")}
         self._reached_exports = list(filter(reach.covers, reach.list_holding("export")))
@@ -166,7 +165,7 @@ class TakedownPlan:
         """Remove the footage from the datasets and the reached derivatives, and record in the receipts what is left.
 
         A reached training run loses only the validation videos of removed samples. This machine's indexes of footage
-        archives are deleted too. The caller must hold the datasets with ``reserved``.
+        archives are deleted too. The caller must hold the datasets with ``reserve_reach``.
 
         Args:
             reason: The user's reason, which is stored in the receipts.

@@ -117,7 +117,7 @@ def _clear_export(outputs: BuildOutputs, export: Path) -> Iterator[str]:
             f"{export}: {pluralize(changes.num_mending, 'clip')} set aside until the next export replaces the "
             "removed reference image or voice"
         )
-    yield from ExportChanges(copies=changes.copies).iter_notes(read_record(export).target)
+    yield from ExportChanges(copies=changes.copies, discarded=changes.discarded).iter_notes(read_record(export).target)
 
 
 def _is_outdated(dataset: Path, page: Path) -> bool:
