@@ -34,6 +34,8 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host.system import WINDOWS
 from faceloom.shards.cache import FetchError, ShardCache
+from faceloom.shards.contents.table import Scope
+from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
 from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
@@ -56,7 +58,9 @@ from faceloom.shards.reading.ranges import TarMember, coalesce_members
 from faceloom.shards.reading.remote_tar import RemoteTar
 from faceloom.shards.reading.watch import TakedownWatcher
 from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER
+from faceloom.storage.location import location
 from faceloom.storage.threads import map_ahead
+from faceloom.usable.samples import find_usable_samples, refuse_unfit_dataset
 
 logger = logging.getLogger(__name__)
 
@@ -71,6 +75,8 @@ _AFTER_FORK_LOCK = threading.Lock()
 """Lets one thread reset a dataset's open files after a fork. The child gets this lock in the released state."""
 if not WINDOWS:
     os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]  # noqa: SLF001
+_CHAIN_SEPARATOR = "::"
+"""Joins the parts of a chained URL, which only fsspec itself can read."""
 _MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
@@ -78,12 +84,23 @@ _FLOW_META = f"{FLOW_LAYER}/flow.json"
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", *EXTENSION_BY_DTYPE)}
 
 
+def _find_skipped_samples(join: Join, scope: Scope) -> dict[int, str]:
+    """Return the samples that a new reader skips, as sorted ids with spaces between them, by block."""
+    # The tables cannot be read through a chained URL, but this scope needs none unless samples were dropped or replaced.
+    files = join.files
+    if _CHAIN_SEPARATOR in files.root and scope == "not_dropped" and not (join.is_revised or files.may_be_reviewed()):
+        refuse_unfinished_build(files.root, join.checksum)
+        return {}
+    (usable,) = find_usable_samples([location(files.root)], scope)
+    return group_ids_by_block(usable.left_out)
+
+
 class ShardedDataset:
     """A map-style dataset over stored samples, in the order of the blocks, with ``len`` and ``[i]`` for PyTorch and Grain.
 
     The dataset has the samples that all layers in ``fields`` have. Samples that ``faceloom encode`` could not encode
-    are counted in ``excluded_count`` instead of ``len(dataset)``, and a warning names them. Samples that a reviewer
-    dropped, or that were replaced because their video was processed again, are left out.
+    are counted in ``excluded_count`` instead of ``len(dataset)``, and a warning names them. It skips the samples
+    that ``faceloom train`` skips, and refuses the datasets that it refuses.
 
     Flow and face tokens come from the layers of ``faceloom add`` if the dataset has them. ``meta.json`` then describes
     the flow and tokens that are read with it.
@@ -102,8 +119,8 @@ class ShardedDataset:
             configuration.
         cache: The local cache through which the files are read. With one, the dataset counts as remote.
         ignore: Layers of ``faceloom add`` that should not override the base.
-        leave_out: Also skip the other samples that ``faceloom train`` skips: worse copies of the same footage, and
-            people who were not chosen.
+        leave_out: Pass False to get worse copies of the same footage, and people who were not chosen, too. These are
+            the samples of the scope ``not_dropped``.
         resuming: The loader state of a run that is being resumed. The dataset then has the samples that the run began
             with, whatever was decided since.
 
@@ -120,7 +137,7 @@ class ShardedDataset:
         expect: Mapping[str, str] | None = None,
         cache: ShardCache | None = None,
         ignore: Collection[str] = (),
-        leave_out: bool = False,
+        leave_out: bool | None = None,
         resuming: Mapping[str, Any] | None = None,
     ) -> None:
         files = DatasetFiles(root, cache)
@@ -155,17 +172,22 @@ class ShardedDataset:
         self.watch = TakedownWatcher(
             files.root, join.base, last_checksum=join.checksum, gaps=join.gaps, checked_at=loaded_at, cache=cache
         )
-        self.join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
+        if saved_skips is None:
+            skipped_ids = _find_skipped_samples(join, "not_dropped" if leave_out is False else "training")
+        else:
+            skipped_ids = skipped.restore_skipped_samples(join, saved_skips, leave_out=bool(leave_out))
+        self.join = join.without(skipped_ids)
+
+        # A bare list of skipped samples comes from a reader that has checked the dataset itself.
+        if resuming and resuming.keys() != {skipped.LEFT_OUT_KEY} and _CHAIN_SEPARATOR not in files.root:
+            root = location(files.root)
+            refuse_unfit_dataset(root, files.load_records([])[0], "resumed")
 
         # If a loader's state lacks this dataset's checksum, a resumed run does two things that can change its
         # numbering. With `leave_out`, it works out anew which samples to skip. And it reads the dataset as it was
         # before its first recorded change, which is wrong if the run began after that change (`has_history`).
-        self.is_named = leave_out or join.has_history
+        self.is_named = leave_out is not False or join.has_history
         """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
-        # A build marks its dataset as complete before it adds captions and finds people and copies. A resumed run
-        # does not depend on these steps, because it has its own list of samples.
-        if resuming is None:
-            refuse_unfinished_build(files.root, join.checksum)
         self.initialise_reading()
 
     def initialise_reading(self) -> None:

@@ -1,9 +1,7 @@
 """Determine which samples a training run excludes.
 
-A dataset leaves out some of its stored samples, such as those that a reviewer dropped. A run saves this list in its
-``run.json`` when it begins, so that a later review does not change a run that is under way. The run also adds to the
-list the samples whose footage is in its validation data, those that duplicate footage which it reads from another of
-its datasets, and those whose footage a reviewer has dropped in another of its datasets.
+A new run asks :func:`find_usable_samples`, and saves the answer in its ``run.json``, so that a later review does not
+change a run that is under way.
 
 Samples are listed by the checksum of their dataset, and then by the number of their block.
 
@@ -12,32 +10,26 @@ earlier checksum. :func:`find_earlier` returns that earlier checksum, or None if
 does not belong to the dataset. A run keeps reading only the blocks that existed when it began.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import numpy as np
-import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.reading.mix.copies import find_cross_dataset_copies
-from faceloom.shards.cache import shared_cache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import group_ids_by_block
-from faceloom.shards.format.unfinished import refuse_unfinished_build
-from faceloom.shards.reading.files import DatasetFiles, find_earlier, load_records
+from faceloom.shards.reading.files import find_earlier, load_records
 from faceloom.shards.reading.gaps import TakedownGaps
-from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples, read_current_left_out, serialise_skipped
-from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
+from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples, serialise_skipped
 from faceloom.splits.in_place import InPlaceSplit, list_skipped_ids
-from faceloom.splits.overlap import SampleSet, mask_shared_footage
-from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
 from faceloom.training.job import Job
 from faceloom.training.run_folder import RECORD, read_record
+from faceloom.usable.held_out import HeldOutSamples
+from faceloom.usable.samples import UsableSamples, find_usable_samples
 
 
 @dataclass(frozen=True)
@@ -70,18 +62,7 @@ class LeftOutSamples:
 
         # `resume` may be set although the folder holds no run yet, and the run is then new.
         if not job.resume or RECORD not in file_names(job.out):
-            for root in dict.fromkeys([*job.data, *held_out_roots]):
-                refuse_unfinished_build(root, DatasetRecord.load_complete(root).checksum)
-            if new_split:
-                train_skipped = dict(new_split.data)
-                val_skipped = new_split.held_out
-            else:
-                train_skipped = _read_current_lists(job, job.data)
-                val_skipped = _read_current_lists(job, held_out_roots)
-            notes = []
-            for table, rows, reason in _iter_shared_samples(job.data, None if new_split else job.held_out):
-                notes.append(_skip_samples(train_skipped, table, rows, reason))
-            return cls(train_skipped, val_skipped, "\n".join(filter(None, notes)) or None)
+            return cls._for_new_run(job, new_split)
 
         run_record = read_record(job.out)
         stored_lists = run_record.get(LEFT_OUT_KEY, {})
@@ -96,91 +77,71 @@ class LeftOutSamples:
             _refuse_trained_footage(job, job.held_out, train_skipped)
         return cls(
             train_skipped,
-            val_skipped if is_same_held_out else _read_current_lists(job, held_out_roots),
+            val_skipped if is_same_held_out else _find_validation_skips(job, held_out_roots[0]),
             _describe_data_changes(job, train_skipped),
         )
+
+    @classmethod
+    def _for_new_run(cls, job: Job, split: InPlaceSplit | None) -> "LeftOutSamples":
+        """Work out the lists of a new run. Those of a split apply in addition."""
+        root = job.held_out if split is None else split.held_out_samples.table.root
+        results = find_usable_samples(
+            _open_distinct(job.data),
+            held_out=None if root is None else HeldOutSamples(root, job.data, split),
+            others=[] if split or root is None else [root],
+            searches_buckets=True,
+        )
+        train_skipped: SkippedSamples = {}
+        notes = []
+        for usable in results:
+            train_skipped |= (skipped := _list_skipped(usable, split.data if split else {}))
+            table = usable.table
+            if usable.exclusions and len(list_skipped_ids(skipped, table.record)) == table.count("stored"):
+                raise UserError(
+                    f"{table.root} has nothing to train on but {' and '.join(usable.exclusions)}; train without one of "
+                    "these datasets"
+                )
+            notes += [f"excluded from {table.root}: {phrase}" for phrase in usable.exclusions]
+        val_skipped = {} if root is None else _find_validation_skips(job, root, split)
+        return cls(train_skipped, val_skipped, "\n".join(notes) or None)
 
     def to_record(self) -> dict[str, dict[str, SkippedSamples]]:
         """Return the entry that stores these lists in ``run.json``."""
         return {LEFT_OUT_KEY: {"data": self.data, "held_out": self.held_out}}
 
 
-def _iter_shared_samples(data: Sequence[Path], held_out: Path | None) -> Iterator[tuple[SampleTable, pa.Table, str]]:
-    """Yield the samples that training must skip because their footage is also in another dataset of the run.
-
-    Each item has a training dataset's table, the rows of such samples in it, and the reason as a phrase.
-    """
-    if held_out is not None:
-        for samples in _iter_held_out_samples(data, held_out):
-            yield samples.table, samples.rows, f"whose footage is in the held-out set {held_out}"
-
-    # A dataset that is listed twice is not a copy of itself.
-    tables = list({table.record.checksum: table for table in map(SampleTable, data if len(data) > 1 else ())}.values())
-    for index, copies in find_cross_dataset_copies(dict(enumerate(tables))).items():
-        yield tables[index], copies.barred, "whose footage was dropped in another dataset"
-        yield tables[index], copies.redundant, "whose footage another dataset supplies"
+def _open_distinct(roots: Sequence[Path]) -> list[SampleTable]:
+    """Open the tables of complete datasets. One that is listed twice is opened once, as it is not a copy of itself."""
+    tables = (SampleTable(root, DatasetRecord.load_complete(root)) for root in roots)
+    return list({table.record.checksum: table for table in tables}.values())
 
 
-def _iter_held_out_samples(data: Sequence[Path], held_out: Path) -> Iterator[SampleSet]:
-    """Yield, for each training dataset that needs comparing, its samples whose footage is in the validation dataset."""
-    held_out_record = DatasetRecord.load(held_out)
-    origin = held_out_record.config.get("repacked_from", {})
-    held_out_samples = None
-    for root in data:
-        # Two cases need no comparison. If the validation dataset is this very dataset, the run has split it, and its
-        # lists already separate the two sides. And `faceloom shards repack --hold-out-people` writes two datasets, NAME
-        # and NAME-held-out, with the same `repacked_from`. These halves share no footage, and may be too large to
-        # compare at every start.
-        record = DatasetRecord.load(root)
-        has_same_split = "hold_out_people" in origin and record.config.get("repacked_from") == origin
-        is_other_half = has_same_split and held_out.name == root.name + HELD_OUT_SUFFIX
-        if record.checksum == held_out_record.checksum or is_other_half:
-            continue
-        held_out_samples = held_out_samples or SampleSet.from_dataset(held_out)
-        samples = SampleSet.from_dataset(root)
-        yield samples.filter(mask_shared_footage(samples, held_out_samples))
+def _list_skipped(usable: UsableSamples, also_skipped: SkippedSamples) -> SkippedSamples:
+    """Return the samples of a dataset that may not be used, together with those that ``also_skipped`` lists for it."""
+    checksum = usable.table.record.checksum
+    ids_by_block = group_ids_by_block(usable.left_out)
+    for block, ids in also_skipped.get(checksum, {}).items():
+        ids_by_block[int(block)] = " ".join(sorted({*ids.split(), *ids_by_block.get(int(block), "").split()}))
+    return serialise_skipped(checksum, ids_by_block)
 
 
-def _skip_samples(skipped: SkippedSamples, table: SampleTable, rows: pa.Table, reason: str) -> str | None:
-    """Add samples to a dataset's entry in ``skipped``, and return a line that reports those that were new, if any.
-
-    Raises:
-        UserError: If the dataset would have no sample left.
-    """
-    if not len(rows):
-        return None
-    stored_rows = table.read(["part", "clip_id"], "stored")
-    was_skipped = np.asarray(pc.is_in(stored_rows["clip_id"], list_skipped_ids(skipped, table.record)), bool)
-    is_skipped = was_skipped | np.asarray(pc.is_in(stored_rows["clip_id"], rows["clip_id"]), bool)
-    if not (num_new := int(is_skipped.sum() - was_skipped.sum())):
-        return None
-    samples_text = f"{pluralize(num_new, 'sample', grouped=True)} {reason}"
-    if is_skipped.all():
-        raise UserError(f"{table.root} has nothing to train on but {samples_text}; train without one of these datasets")
-    skipped |= serialise_skipped(table.record.checksum, group_ids_by_block(stored_rows.filter(is_skipped)))
-    return f"excluded from {table.root}: {samples_text}"
+def _find_validation_skips(job: Job, root: Path, split: InPlaceSplit | None = None) -> SkippedSamples:
+    """Return the samples that validation skips in the dataset ``root``, of which it may get only one side of a split."""
+    others = [other for other in job.data if other != root]
+    (usable,) = find_usable_samples(_open_distinct([root]), others=others, searches_buckets=True)
+    return _list_skipped(usable, split.held_out if split else {})
 
 
 def _refuse_trained_footage(job: Job, held_out: Path, skipped: SkippedSamples) -> None:
-    """Raise :class:`UserError` if a resumed run, whose samples are fixed, trains on footage of a validation dataset."""
-    for samples in _iter_held_out_samples(job.data, held_out):
-        is_skipped = pc.is_in(samples.rows["clip_id"], list_skipped_ids(skipped, samples.table.record))
-        if not pc.all(is_skipped, min_count=0).as_py():
+    """Raise :class:`UserError` if a resumed run, whose samples are fixed, trains on what a validation dataset holds out."""
+    held_out_samples = HeldOutSamples(held_out, job.data)
+    for table in _open_distinct(job.data):
+        rows, _ = held_out_samples.find_shared(table)
+        if not pc.all(pc.is_in(rows["clip_id"], list_skipped_ids(skipped, table.record)), min_count=0).as_py():
             raise UserError(
-                f"--held-out {held_out}: {job.out} trains on some of this footage, which is also in {samples.table.root}; "
+                f"--held-out {held_out}: {job.out} trains on some of this footage or its people, in {table.root}; "
                 "pass another dataset, or start a new run"
             )
-
-
-def _read_current_lists(job: Job, roots: Sequence[Path]) -> SkippedSamples:
-    """Return the samples that a new run would leave out of the datasets at ``roots``."""
-    left_out: SkippedSamples = {}
-    for root in roots:
-        # This is called only because it gives the clearest error for a folder that is not a dataset.
-        DatasetRecord.load(root)
-        cache = shared_cache(job.config.data.cache, job.config.data.cache_mib) if is_remote(root) else None
-        left_out |= read_current_left_out(DatasetFiles(root, cache))
-    return left_out
 
 
 def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | None:
@@ -194,7 +155,9 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
     """
     try:
         # A record without saved lists gives nothing to compare with, so no dataset is read.
-        current_lists = _read_current_lists(job, job.data) if initial_lists else {}
+        current_lists: SkippedSamples = {}
+        for usable in find_usable_samples(_open_distinct(job.data) if initial_lists else [], work="update"):
+            current_lists |= _list_skipped(usable, {})
         num_newly_left_out = 0
         has_grown = False
         for record in map(DatasetRecord.load, job.data if initial_lists else ()):

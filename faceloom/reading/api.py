@@ -8,7 +8,7 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.reading.dataset import Dataset, parse_location
 from faceloom.shards.format.build_folder import EXPORT_FOLDER
-from faceloom.shards.format.clip_shards import SHARDS_NAME
+from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER
 from faceloom.shards.format.dataset_path import lacks_file
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.storage_errors import scrubbed
@@ -29,7 +29,8 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
     Args:
         path: The folder or URL of a dataset, of the output of ``faceloom build``, or of an export made with
             ``--for webdataset``. Pass a list to mix several. A list with one entry opens just that dataset.
-            A build that also has such an export opens as its dataset, and logs a warning that says so.
+            A build that also has such an export opens as its dataset, and logs a warning that says so. If that
+            export holds people out, name the export or the dataset instead.
             An export with ``--hold-out-people`` gives its training clips, and its folder ``validation`` the others.
         weights: One positive number per dataset. Each dataset then supplies that proportion of the samples that are
             drawn, whatever its size. Without weights, an epoch of a mix contains each sample once.
@@ -62,7 +63,7 @@ def _open_dataset_or_export(path: _Path) -> Dataset:
             raise
         dataset_error = error
     else:
-        _warn_of_unopened_export(parse_location(path).absolute(), dataset.path)
+        _check_unopened_export(parse_location(path).absolute(), dataset.path)
         return dataset
     from faceloom.reading.export import find_export
 
@@ -71,9 +72,20 @@ def _open_dataset_or_export(path: _Path) -> Dataset:
     return export
 
 
-def _warn_of_unopened_export(folder: Path, dataset: Path) -> None:
-    """Say that ``dataset`` was opened, if the user has named a build whose export could have been meant as well."""
+def _check_unopened_export(folder: Path, dataset: Path) -> None:
+    """Say that ``dataset`` was opened, if the user has named a build whose export could have been meant as well.
+
+    Raises:
+        UserError: If that export holds samples out for validation, which the dataset would serve for training.
+    """
     if folder != dataset and not lacks_file(folder, f"{EXPORT_FOLDER}/{SHARDS_NAME}"):
+        export = folder / EXPORT_FOLDER
+        if not lacks_file(export, f"{VALIDATION_FOLDER}/{SHARDS_NAME}"):
+            raise UserError(
+                f"{scrubbed(str(folder))} has an export with a validation set, whose people are in its dataset too; open "
+                f"{scrubbed(str(export))} for training, {scrubbed(str(export / VALIDATION_FOLDER))} for validation, or "
+                f"{scrubbed(str(dataset))} for the samples of everybody"
+            )
         logger.warning(
             "opened the build's dataset %s (%d frames of %d×%d), not its export; open %s for the exported clips, or "
             "the dataset's own folder to avoid this message",
@@ -81,5 +93,5 @@ def _warn_of_unopened_export(folder: Path, dataset: Path) -> None:
             FRAMES,
             WIDTH,
             HEIGHT,
-            scrubbed(str(folder / EXPORT_FOLDER)),
+            scrubbed(str(export)),
         )

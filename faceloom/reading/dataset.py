@@ -22,7 +22,6 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.lineage.outdated import refuse_outdated
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
 from faceloom.reading.search import get_query_vector, read_best_matches, score_samples
@@ -32,9 +31,9 @@ from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import summarise_reasons
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
+from faceloom.usable.samples import UsableSamples, Work, find_usable_samples
 
 if TYPE_CHECKING:
     from faceloom.reading.sample_dataset import SampleDataset
@@ -74,10 +73,8 @@ class Dataset:
 
     path: Path
     """The folder of the dataset. For a build, this is its subfolder ``dataset``."""
-    copies: pa.Table | None = None
-    """Set by a mix: the samples that are left out of training because another dataset supplies their footage."""
-    barred_copies: pa.Table | None = None
-    """Set by a mix: the samples that are left out like dropped ones, because another dataset has excluded their footage."""
+    usable_in_mix: UsableSamples | None = None
+    """Set by a mix, on a copy that serves one call: the samples that may be used together with the other datasets."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
@@ -86,7 +83,7 @@ class Dataset:
 
     def count(self, scope: Scope = "training") -> int:
         """Return the number of samples in ``scope``."""
-        return self._read_selectable_table(scope).count(scope)
+        return self.find_usable(scope).table.count(scope)
 
     def samples(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
@@ -104,7 +101,8 @@ class Dataset:
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples` in record batches, for tables that do not fit into memory."""
-        table = self._read_selectable_table(scope)
+        usable = self.find_usable(scope, where)
+        table = usable.table
         table.read_left_out(scope)  # This raises for an unknown scope.
         if columns is None:
             columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
@@ -113,7 +111,7 @@ class Dataset:
         # always read, because `where` filters by it.
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
         tables = table.iter_batches([*schema.names, "clip_id"], scope)
-        if (ids := _select_ids_where(table, where, scope)) is not None:
+        if (ids := _get_matching_ids(usable)) is not None:
             tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
         batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
         return pa.RecordBatchReader.from_batches(schema, batches)
@@ -144,9 +142,10 @@ class Dataset:
         """
         if limit is not None and not (isinstance(limit, Integral) and limit > 0):
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
-        table = self._read_selectable_table(scope)
+        usable = self.find_usable(scope, where)
+        table = usable.table
         scores = score_samples(self.path, get_query_vector(self.path, phrase, like))
-        if (ids := _select_ids_where(table, where, scope)) is not None:
+        if (ids := _get_matching_ids(usable)) is not None:
             scores = scores.filter(pc.is_in(scores["clip_id"], ids))
         return read_best_matches(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
@@ -172,7 +171,7 @@ class Dataset:
         """
         if isinstance(which, str):
             return self.read_sample_by_id(which)
-        selection = SelectedSamples(self._read_selectable_table(scope), scope, with_own_arrays=True)
+        selection = SelectedSamples(self.find_usable(scope).table, scope, with_own_arrays=True)
         if not -len(selection) <= which < len(selection):
             raise IndexError(f"sample {which} of {len(selection)}")
         return _read_row(selection, which % len(selection), which)
@@ -184,7 +183,7 @@ class Dataset:
             blocks: The blocks in which to look for it, or None for all.
         """
         selection = SelectedSamples(
-            self.read_table(), "stored", pa.array([clip_id]), with_own_arrays=True, blocks=blocks
+            SampleTable(self.path), "stored", pa.array([clip_id]), with_own_arrays=True, blocks=blocks
         )
         if not len(selection):
             raise NothingFound(f"{self.path} has no sample {clip_id!r}; samples(['clip_id']) lists all ids")
@@ -285,32 +284,9 @@ class Dataset:
         open_sample_dataset = partial(self.open_sample_dataset, fields, where, scope, audio_rate, cache)
         return SampleLoader(open_sample_dataset, global_batch, state, seed, options)
 
-    def read_table(self) -> SampleTable:
-        """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
-        table = SampleTable(self.path)
-
-        # `left_out` and `barred` are cached properties that list the samples outside the scopes "training" and
-        # "not_dropped". Overwriting the cached values makes every query of this table exclude the copies too.
-        if self.copies is not None and self.barred_copies is not None:
-            sources = table.sources
-            vars(sources).update(
-                left_out=_add_left_out(_add_left_out(sources.left_out, self.barred_copies), self.copies),
-                barred=_add_left_out(sources.barred, self.barred_copies),
-            )
-        return table
-
-    def _read_selectable_table(self, scope: Scope) -> SampleTable:
-        """Open the table of samples, and call :meth:`check_scope`."""
-        table = self.read_table()
-        self.check_scope(table.record, scope)
-        return table
-
-    def check_scope(self, record: DatasetRecord, scope: Scope) -> None:
-        """Raise :class:`UserError` if the build has not yet decided who is in ``scope``, or it is out of date."""
-        # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
-        if scope != "stored" and record.complete:
-            refuse_unfinished_build(self.path, record.checksum)
-            refuse_outdated(self.path, record, searches_buckets=False)
+    def find_usable(self, scope: Scope, where: str | None = None, work: Work = "new") -> UsableSamples:
+        """Find the samples that may be used now. Every method that selects samples starts here."""
+        return self.usable_in_mix or find_usable_samples([self.path], scope, work=work, where=where)[0]
 
     def read_checksum(self) -> str:
         """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""
@@ -318,8 +294,9 @@ class Dataset:
 
     def select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         """Select the samples for :meth:`webdataset`. Raises :class:`NothingFound` if there are none."""
-        table = self._read_selectable_table(scope)
-        if not len(selection := SelectedSamples(table, scope, _select_ids_where(table, where, scope), fields)):
+        usable = self.find_usable(scope, where)
+        table = usable.table
+        if not len(selection := SelectedSamples(table, scope, _get_matching_ids(usable), fields)):
             raise _make_no_samples_error(table, where, selection.num_lacking)
         return selection
 
@@ -344,15 +321,11 @@ class Dataset:
         with explain_missing_package("torch()"):
             from faceloom.reading.labelled_samples import make_decoder, open_samples
 
-        table = self._read_selectable_table("stored" if state else scope)
-        if state and scope != "stored":
-            refuse_outdated(self.path, table.record, only_takedowns=True, searches_buckets=False)
+        usable = self.find_usable(scope, work="resumed") if state else self.find_usable(scope, where)
+        table = usable.table
         decoder = make_decoder(table, fields, audio_rate)
-        if not len(
-            samples := open_samples(
-                table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
-            )
-        ):
+        _get_matching_ids(usable)
+        if not len(samples := open_samples(usable, decoder, cache, state)):
             raise _make_no_samples_error(table, where, samples.reader.excluded_count)
         return samples
 
@@ -419,19 +392,10 @@ def _read_row(selection: SelectedSamples, row: int, which: int | str) -> Noteboo
     raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
 
 
-def _add_left_out(rows: pa.Table, more_rows: pa.Table) -> pa.Table:
-    """Concatenate two tables of left-out samples. A sample that is in both keeps its first reason."""
-    return pa.concat_tables([rows, more_rows.filter(pc.invert(pc.is_in(more_rows["clip_id"], rows["clip_id"])))])
-
-
-def _select_ids_where(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | None:
-    """Return the ids of the samples in ``scope`` that satisfy a SQL condition, or None if there is no condition."""
-    if where is None:
-        return None
+def _get_matching_ids(usable: UsableSamples) -> pa.Array | None:
+    """Evaluate the condition, if there is one, and say how to install DuckDB if that is missing."""
     with explain_missing_package("where="):
-        from faceloom.shards.query.where import select_ids
-
-    return select_ids(table, where, scope)
+        return usable.matching_ids
 
 
 def _make_no_samples_error(table: SampleTable, where: str | None = None, num_lacking: int = 0) -> UserError:

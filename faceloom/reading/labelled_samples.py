@@ -20,16 +20,15 @@ from functools import lru_cache
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.arrow.id_index import IdIndex, is_among
+from faceloom.arrow.id_index import IdIndex
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
 from faceloom.reading.sample_dataset import SampleDataset
 from faceloom.shards.cache import FetchError, ShardCache, shared_cache
-from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
+from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.reader import MAX_CACHED_INDEXES, ShardedDataset
@@ -37,6 +36,7 @@ from faceloom.shards.reading import skipped
 from faceloom.shards.reading.own_fields import list_stored_fields
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, layer_fields
 from faceloom.storage.urls import is_remote
+from faceloom.usable.samples import UsableSamples
 
 STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
 """The requestable keys that come from the stored ``meta.json`` and not the table, each with its replacement for null."""
@@ -65,9 +65,7 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
 
 
 def open_samples(
-    table: SampleTable,
-    scope: Scope,
-    ids: pa.Array | None,
+    usable: UsableSamples,
     decoder: SampleDecoder,
     cache: ShardCache | None,
     state: Mapping[str, Any] | None = None,
@@ -75,20 +73,14 @@ def open_samples(
     """Open a dataset's samples as a map-style dataset.
 
     Args:
-        ids: If not None, only the samples in ``scope`` with these ids are read.
         cache: The shard cache. For a remote dataset, None selects the shared one.
-        state: The state of a loader to resume. The samples that its run began with are read, regardless of ``scope``
-            and ``ids``.
+        state: The state of a loader to resume. The samples that its run began with are read, usable or not.
     """
     # Express a new selection as a loader's state, from which the reader takes the samples to skip.
+    table = usable.table
     if not state:
-        skipped_rows = table.read_left_out(scope)
-        if ids is not None:
-            rows = table.read(["clip_id", "part"], "stored")
-            is_wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], skipped_rows["clip_id"]))
-            skipped_rows = rows.filter(pc.invert(is_wanted))
         state = {
-            skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_block(skipped_rows))
+            skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_block(usable.left_out))
         }
     reader = _LabelledDataset(table, decoder, cache or (shared_cache() if is_remote(table.root) else None), state)
     return SampleDataset(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)

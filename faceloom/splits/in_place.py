@@ -8,7 +8,6 @@ changes when the dataset grows or loses footage, and ``record.continues`` has th
 ``NO_SIDE`` is used for neither training nor validation.
 """
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,7 +22,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.reading.skipped import SkippedSamples, serialise_skipped
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
-from faceloom.splits.overlap import SampleSet, mask_shared_footage, mask_shared_people
+from faceloom.splits.overlap import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
 
 
@@ -34,19 +33,20 @@ class InPlaceSplit:
     Attributes:
         data: The samples that training skips.
         held_out: The samples that validation skips.
+        held_out_samples: The samples that validation gets.
         split: The side of each sample, which the caller can store.
         notes: Messages for the user.
     """
 
     data: SkippedSamples
     held_out: SkippedSamples
+    held_out_samples: SampleSet
     split: HoldOutSplit
     notes: tuple[str, ...]
 
 
 def split_in_place(
     root: Path,
-    others: Sequence[Path],
     out: Path,
     fraction: float,
     before: tuple[SkippedSamples, SkippedSamples] = ({}, {}),
@@ -54,14 +54,15 @@ def split_in_place(
     """Split the dataset ``root`` as a repack to ``out`` with ``--shuffle 0`` would. Nothing is written.
 
     Args:
-        others: Further training datasets. Training skips what they share with the held-out samples.
         fraction: The approximate fraction of the samples to hold out.
         before: The ``data`` and ``held_out`` of an earlier :class:`InPlaceSplit` that this one continues.
 
     Raises:
-        UserError: If the dataset cannot be split, or its faces cannot be compared with those of the others.
+        UserError: If the dataset cannot be split.
     """
-    samples = _read_training_samples(root)
+    samples = SampleSet.from_dataset(root)
+    if not len(samples.rows):
+        raise UserError(f"{root} has no samples to train on; add more footage to it, or train without this dataset")
     table = samples.table
     rows = samples.rows
 
@@ -79,30 +80,8 @@ def split_in_place(
     held_out = samples.filter(split.side == HELD_OUT_SIDE)
     people_text = f", with {pluralize(split.groups, 'person', 'people', grouped=True)}" if split.by == "people" else ""
     notes = [f"held out of {root}: {len(held_out.rows):,} of {len(rows):,} samples{people_text}", *split.notes]
-
-    # Give each further dataset a skip list, unless it is one that already has one. ``split.by`` is ``people`` unless
-    # the samples show one person, in which case sources or the end of a video are held out.
-    for other_root in others:
-        if DatasetRecord.load(other_root).checksum not in training_skips:
-            other = _read_training_samples(other_root)
-            is_shared = mask_shared_footage(other, held_out)
-            if split.by == "people":
-                is_shared |= mask_shared_people(other, held_out)
-            training_skips |= _build_skip_list(other.table, other.rows.filter(is_shared))
-            lost_text = pluralize(int(is_shared.sum()), "sample", grouped=True)
-            shared_text = "footage or person" if split.by == "people" else "footage"
-            notes.append(f"excluded from {other_root}: {lost_text} whose {shared_text} may be in the held-out set")
-    return InPlaceSplit(
-        training_skips, _build_skip_list(table, rows.filter(split.side != HELD_OUT_SIDE)), split, tuple(notes)
-    )
-
-
-def _read_training_samples(root: Path) -> SampleSet:
-    """Return the samples that training may use. Raise :class:`UserError` if there are none."""
-    samples = SampleSet.from_dataset(root)
-    if not len(samples.rows):
-        raise UserError(f"{root} has no samples to train on; add more footage to it, or train without this dataset")
-    return samples
+    validation_skips = _build_skip_list(table, rows.filter(split.side != HELD_OUT_SIDE))
+    return InPlaceSplit(training_skips, validation_skips, held_out, split, tuple(notes))
 
 
 def list_skipped_ids(skipped: SkippedSamples, record: DatasetRecord) -> pa.Array:

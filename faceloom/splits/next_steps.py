@@ -332,7 +332,7 @@ def _suggest_split_options(dataset: Path, run_folder: Path, is_preview: bool) ->
         fraction = next((float(fraction) for fraction, seed in earlier_splits if seed == "0"), 0) or default_fraction
 
         # For a small dataset, try the split. For a large one, only check that its people have been identified.
-        if split_in_place(dataset, (), run_folder, fraction) if is_small else has_people(dataset):
+        if split_in_place(dataset, run_folder, fraction) if is_small else has_people(dataset):
             return "--hold-out-people", fraction
     return ()
 

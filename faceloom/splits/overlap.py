@@ -52,7 +52,11 @@ class SampleSet:
     @classmethod
     def from_dataset(cls, root: Path, scope: Scope = "training") -> "SampleSet":
         """Read the samples in ``scope``, which by default are those that training may use."""
-        table = SampleTable(root, DatasetRecord.load_complete(root))
+        return cls.from_table(SampleTable(root, DatasetRecord.load_complete(root)), scope)
+
+    @classmethod
+    def from_table(cls, table: SampleTable, scope: Scope = "training") -> "SampleSet":
+        """Read the samples in ``scope`` from a dataset's table."""
         return cls(table, table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names], scope))
 
     def filter(self, mask: Flags) -> "SampleSet":
@@ -114,12 +118,12 @@ def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> Flags:
     return is_in_same_file | samples.mask_tracks(copied_tracks)
 
 
-def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> Flags:
+def mask_shared_people(samples: SampleSet, held_out: SampleSet, *, needs_faces: bool) -> Flags:
     """Return a mask of the samples that may show a held-out person: by their video, an id, a name or a similar face.
 
-    Raises:
-        UserError: If the held-out people were told apart by their faces, but the faces of the two sets cannot be
-            compared.
+    Args:
+        needs_faces: Whether to raise :class:`UserError` if the held-out people were told apart by their faces, but the
+            faces of the two sets cannot be compared.
     """
     is_shared = np.zeros(len(samples.rows), bool)
     if not len(samples.rows):
@@ -146,7 +150,7 @@ def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> Flags:
         is_shared |= np.asarray(pc.is_in(own_files, held_out_files), bool)
 
     lookalikes = _find_lookalikes(samples, held_out)
-    if lookalikes is None and not has_comparable_ids and has_people(held_out.table.root):
+    if needs_faces and lookalikes is None and not has_comparable_ids and has_people(held_out.table.root):
         raise UserError(
             f"--hold-out-people: {samples.table.root} may show the people who are held out of {held_out.table.root}, "
             "but their faces cannot be compared; that needs both build folders, made with the same people.model; or, if "

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import IdIndex
 from faceloom.shards.contents.sample_times import TIME_FIELDS, TIME_LEDGER_COLUMNS, read_sample_times
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.left_out import explain_replaced, read_barred, read_left_out
+from faceloom.shards.decisions.left_out import explain_replaced, merge_left_out, read_barred, read_left_out
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.tracks import get_track_ids
@@ -107,6 +107,22 @@ class SideTableCache:
     def left_out(self) -> pa.Table:
         """All samples that exports and training leave out, with their reasons. See :func:`read_left_out`."""
         return read_left_out(self.root, self.parts, self.barred, self.replaced)
+
+    def exclude(self, rows: pa.Table, *, is_barred: bool) -> int:
+        """Add rows to :attr:`left_out`, and return how many samples were not in it yet.
+
+        Args:
+            is_barred: Whether to add them to :attr:`barred` too.
+        """
+        if not len(rows):
+            return 0
+
+        # Overwrite the values of the cached properties, so that every query of the table obeys them.
+        num_before = len(self.left_out)
+        vars(self)["left_out"] = merge_left_out(self.left_out, rows)
+        if is_barred:
+            vars(self)["barred"] = merge_left_out(self.barred, rows)
+        return len(self.left_out) - num_before
 
 
 @dataclass(frozen=True, eq=False)

@@ -26,7 +26,8 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import left_out
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA, SAMPLE_SPAN_COLUMN
-from faceloom.shards.side_tables import receipts
+from faceloom.shards.side_tables.receipts import COLUMNS as RECEIPT_COLUMNS
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_receipts
 
 Scope = Literal["stored", "not_dropped", "training"]
 """Which samples a reader gets.
@@ -161,9 +162,9 @@ class SampleTable:
         left_out_ids = None if scope is None else self.read_left_out(scope)["clip_id"]
 
         # Besides the requested columns, read those by which the added columns are joined, and those by which the rows
-        # of a takedown are recognised. `_taken_down` is false if there was none.
+        # of a takedown are recognised. `taken_down` is false if there was none.
         join_columns = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
-        key_columns = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else join_columns
+        key_columns = [*JOIN_KEY_COLUMNS, *RECEIPT_COLUMNS] if scope and self.taken_down else join_columns
         groups = {self.added_columns[name] for name in schema.names if name in self.added_columns}
         plain_columns = [name for name in schema.names if name not in self.added_columns]
         group_columns = [name for group in groups for name in group.ledger_columns]
@@ -177,7 +178,7 @@ class SampleTable:
                 )
 
                 # Rows that a takedown has removed are present only if somebody has restored old files.
-                rows = self._taken_down.without(rows)
+                rows = self.taken_down.without(rows)
 
             # Read each group of added columns once, then assemble the columns in the requested order.
             tables_by_group = {group: group.read(rows) for group in groups}
@@ -223,9 +224,14 @@ class SampleTable:
         return pa.schema(map(self.schema.field, dict.fromkeys(columns)))
 
     @cached_property
-    def _taken_down(self) -> receipts.TakedownKeys:
+    def receipts(self) -> list[Receipt]:
+        """The receipts of the dataset's takedowns."""
+        return read_receipts(self.root)
+
+    @cached_property
+    def taken_down(self) -> TakedownKeys:
         """What takedowns keep out of the dataset."""
-        return receipts.read_takedown_keys(self.root)
+        return TakedownKeys.of(self.receipts)
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:

@@ -13,7 +13,7 @@ of its better samples is replaced or not chosen, or if one is dropped and a revi
 Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples.
 
 The result is computed from the reviewers' decisions and a few narrow tables, so it is never outdated. Readers get it
-through the table of samples in :mod:`faceloom.shards.contents.table`.
+from :mod:`faceloom.usable.samples`, which adds takedowns and what other datasets exclude.
 """
 
 from collections.abc import Collection, Sequence
@@ -38,6 +38,8 @@ OTHER_PERSON_REASON = "shows somebody whom --person did not choose"
 COPY_REASON_PREFIX = "is a copy of "
 DROPPED_REASON = "was dropped in review"
 REPLACED_REASON = "was replaced when its source was decided again"
+TAKEN_DOWN_REASON = "was taken down"
+HELD_OUT_REASON = "may be in the held-out set"
 UNLISTED = "is no longer in its list of clips"
 """The reason for a sample whose entry was removed from the manifest."""
 LEFT_OUT_REASONS = (DROPPED_REASON, REPLACED_REASON, OTHER_PERSON_REASON, COPY_REASON_PREFIX)
@@ -159,6 +161,12 @@ def filter_still_left_out(rows: pa.Table, missing: pa.Array) -> pa.Table:
     return rows.filter(~_has_substitute_among(rows, missing))
 
 
+def merge_left_out(rows: pa.Table, more_rows: pa.Table) -> pa.Table:
+    """Return the left-out rows of both tables. A sample keeps its first reason, unless that was only a better copy."""
+    rows = rows.filter(pc.or_(pc.is_null(rows["instead"]), pc.invert(is_among(rows["clip_id"], more_rows["clip_id"]))))
+    return pa.concat_tables([rows, _exclude_rows(more_rows, rows)])
+
+
 def _has_substitute_among(rows: pa.Table, sample_ids: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
     """Return a mask of the left-out ``rows`` that list one of ``sample_ids`` in their column ``instead``."""
     substitutes = rows["instead"].combine_chunks()
@@ -209,8 +217,10 @@ def describe_barred(rows: pa.Table) -> str:
     num_replaced, num_unlisted = (
         pc.sum(pc.equal(rows["reason"], reason), min_count=0).as_py() for reason in (REPLACED_REASON, UNLISTED)
     )
+    num_taken_down = pc.sum(pc.ends_with(rows["reason"], TAKEN_DOWN_REASON), min_count=0).as_py()
     counts = {
-        "dropped in review": len(rows) - num_replaced - num_unlisted,
+        "dropped in review": len(rows) - num_replaced - num_unlisted - num_taken_down,
+        "taken down": num_taken_down,
         "replaced when a video was processed again": num_replaced,
     }
     counts["no longer in the input list"] = num_unlisted
@@ -223,6 +233,8 @@ def summarise_reasons(rows: pa.Table) -> str:
     """
     suffix_by_label = {
         "dropped in review": DROPPED_REASON,
+        "taken down": TAKEN_DOWN_REASON,
+        "held out": HELD_OUT_REASON,
         "replaced": REPLACED_REASON,
         "no longer in the input list": UNLISTED,
         "of people who were not selected": OTHER_PERSON_REASON,

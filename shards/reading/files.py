@@ -168,28 +168,24 @@ class DatasetFiles:
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
-    def left_out(self, *, dropped: bool, others: bool, replaced: bool = False) -> dict[int, str]:
-        """Return the samples to skip, as a mapping from each block to its sorted sample ids with spaces between them.
+    def list_unreviewed_left_out(self, *, others: bool, replaced: bool = False) -> dict[int, str]:
+        """Return the samples that were skipped before any review, as sorted ids with spaces between them, by block.
 
         Args:
-            dropped: Skip the samples that were dropped in review.
             others: Skip the other samples that training leaves out, such as worse copies and people who were not chosen.
             replaced: Whether the dataset has samples that were replaced by processing their videos again. If so, they
-                are skipped whatever the other flags say.
+                are skipped in any case.
 
         Raises:
             UserError: If a file is lost or damaged.
         """
-        if not (others or replaced or (dropped and self._may_be_reviewed())):
+        if not (others or replaced):
             return {}
 
-        # `read_left_out` returns the samples that a scope excludes. The scope `not_dropped` excludes replaced samples,
-        # dropped ones and their worse copies, and `training` also excludes those of `others`. With `reviewed=False`,
-        # neither excludes dropped samples.
-        rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
+        rows = SampleTable(location(self.root), reviewed=False).read_left_out("training" if others else "not_dropped")
         return group_ids_by_block(rows)
 
-    def _may_be_reviewed(self) -> bool:
+    def may_be_reviewed(self) -> bool:
         """Return False only for a remote dataset that has no review decisions and lists none in its inventory.
 
         Such a dataset can then be read with fsspec alone, which also works through chained URLs.

@@ -253,7 +253,7 @@ def test_training_continues_the_split_of_an_export_and_a_condition_spends_nobody
     dataset = dataset_of(tmp_path, footage, samples)
     export(dataset, "webdataset", hold_out_people=0.5, where="source_key = 'c'")
     training, validation = read_sides(tmp_path / "out")
-    split = split_in_place(dataset, [], tmp_path / "run", 0.5)
+    split = split_in_place(dataset, tmp_path / "run", 0.5)
     (skipped_by_block,) = split.data.values()
     held_out = set(" ".join(skipped_by_block.values()).split())
     assert (len(training), len(validation), len(held_out)) == (1, 1, 3)

@@ -203,7 +203,7 @@ def test_all_readers_agree_after_any_history(start, tmp_path_factory, history):
         == training
     )
     assert pick(opened.samples(columns, where="left_out IS NULL", scope="stored").to_pylist(), *columns) == training
-    assert [sample["__key__"] for sample in ShardedDataset(root, ["meta.json"])] == keys["not_dropped"]
+    assert [sample["__key__"] for sample in ShardedDataset(root, ["meta.json"], leave_out=False)] == keys["not_dropped"]
     assert trained_on(root) == keys["training"]
     changes = plan_changes(root, folder, ExportRecord(dataset="", trainer="musubi", frames=9, caption=CAPTION), "all")
     assert set(changes.left_out) == set(keys["stored"]) - set(keys["training"])

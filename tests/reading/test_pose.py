@@ -76,7 +76,7 @@ def test_an_older_build_gives_the_poses_of_a_new_one_and_keeps_its_stored_field(
 def test_a_mix_of_both_kinds_has_one_convention_and_leaves_new_poses_alone(builds, monkeypatch):
     newer = read_stored_poses(builds[1])
     # Both builds have the same files, which a mix would read from the first one only.
-    monkeypatch.setattr(DatasetMix, "_exclude_duplicates", lambda mix, *_: mix.datasets)
+    monkeypatch.setattr(DatasetMix, "_open_members", lambda mix, *_: mix.datasets)
     with faceloom.open(builds).loader(["pose"], 4, prefetch_mib=0) as loader:
         batch = next(loader)
     assert sorted(batch["__dataset__"].tolist()) == [0, 0, 1, 1]

@@ -2,9 +2,14 @@
 
 import numpy as np
 
+from faceloom.config import load
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.signatures import write_signatures
+from faceloom.splits.in_place import split_in_place
+from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
+from faceloom.training.left_out import LeftOutSamples
 from tests.shards import footage
 from tests.shards.casts import Role, cast, scene
 
@@ -27,6 +32,16 @@ def read(root, skipped=None):
 def show(root, skipped, column="source_key"):
     ids = read(root, skipped)
     return {row[column] for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids}
+
+
+def make_job(data, held_out=None, **options):
+    return Job(load(TrainConfig, "preview", []), data, data[0].with_name("run"), held_out, **options)
+
+
+def skip_held_out(data, fraction):
+    """What a run skips in its datasets, if it splits the first."""
+    job = make_job(data)
+    return LeftOutSamples.from_job(job, split_in_place(data[0], job.out, fraction)).data
 
 
 def sign(root, seeds):

@@ -7,11 +7,11 @@ from faceloom.managing.repack import repack
 from faceloom.splits.in_place import split_in_place
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide
-from tests.splits.casts import make, read, show, sign, strangers
+from tests.splits.casts import make, read, show, sign, skip_held_out, strangers
 
 
 def split(root, share, column="source_key"):
-    made = split_in_place(root, [], root.with_name("run"), share)
+    made = split_in_place(root, root.with_name("run"), share)
     made.split.store(root)
     return show(root, made.data, column), show(root, made.held_out, column), " ".join(made.notes)
 
@@ -25,7 +25,7 @@ def film(root, *samples):
 )
 def test_the_sides_are_those_of_a_repack(tmp_path, roles):
     decide(root := make(tmp_path / "set", *roles), "drop", "0.mp4")
-    made = split_in_place(root, [root], tmp_path / "run", 0.25)
+    made = split_in_place(root, tmp_path / "run", 0.25)
     repack(root, tmp_path / "new", 99, 0, hold_out_people=0.25, scope="training")
     assert read(root, made.data) == read(tmp_path / "new")
     assert read(root, made.held_out) == read(tmp_path / "new-held-out")
@@ -66,4 +66,4 @@ def test_further_datasets_lose_held_out_people_and_copies(tmp_path, monkeypatch)
     people = {"copy": "x", "again": "a", "a": "y", "trained": "b"}
     other = sign(cast(tmp_path / "other", *(scene(name, Role(who)) for name, who in people.items())), [0, 2, 3, 1])
     monkeypatch.setattr("faceloom.splits.overlap.find_lookalike_tracks", lambda *_: set())  # No two faces are alike.
-    assert show(other, split_in_place(root, [other], tmp_path / "run", 0.25).data) == {"trained"}
+    assert show(other, skip_held_out([root, other], 0.25)) == {"trained"}

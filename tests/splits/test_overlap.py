@@ -5,24 +5,16 @@ import shutil
 
 import pytest
 
-from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.step import find_people
-from faceloom.splits.in_place import split_in_place
-from faceloom.training.config import TrainConfig
-from faceloom.training.job import Job
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.runs.split import refuse_validating_on_data
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide
 from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.splits.casts import read, show
-
-
-def make_job(data, held_out=None, **options):
-    return Job(load(TrainConfig, "preview", []), data, data[0].with_name("run"), held_out, **options)
+from tests.splits.casts import make_job, read, show, skip_held_out
 
 
 def list_trained(data, held_out=None, column="source_key"):
@@ -46,9 +38,9 @@ def test_a_held_out_face_leaves_a_second_dataset_and_a_namesake_stays(tmp_path, 
     other = february = film(tmp_path / "feb", a="cy", b="dee", c="anna", d="bo")
     if is_repacked:
         repack(february, other := tmp_path / "packed", 9)
-    split = split_in_place(january, [january, other], tmp_path / "run", 0.5)
-    (trained,) = show(january, split.data)
-    assert show(other, split.data) == {"a", "b", {"a": "c", "b": "d"}[trained]}
+    skipped = skip_held_out([january, other], 0.5)
+    (trained,) = show(january, skipped)
+    assert show(other, skipped) == {"a", "b", {"a": "c", "b": "d"}[trained]}
 
 
 def test_faces_that_cannot_be_compared_are_refused(tmp_path):
@@ -56,7 +48,7 @@ def test_faces_that_cannot_be_compared_are_refused(tmp_path):
     repack(film(tmp_path / "feb", c="anna"), tmp_path / "packed", 9)
     shutil.rmtree(tmp_path / "feb")
     with pytest.raises(UserError, match=r"packed may show .* cannot be compared.*--held-out"):
-        split_in_place(january, [january, tmp_path / "packed"], tmp_path / "run", 0.5)
+        skip_held_out([january, tmp_path / "packed"], 0.5)
 
 
 @pytest.mark.parametrize("is_repacked", [False, True])

@@ -73,7 +73,7 @@ def resolve_run_split(job: Job) -> RunSplit | None:
     # splits among the datasets next to the folder that it is given, so a rehearsal, whose folder lies inside the run's,
     # passes the run's. Nothing is written there.
     new_split = split_in_place(
-        job.data[dataset_index or 0], job.data, job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
+        job.data[dataset_index or 0], job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
     )
     return RunSplit(fraction, new_split.split.by, dataset_index or 0, new_split)
 

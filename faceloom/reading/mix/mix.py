@@ -19,7 +19,6 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.reading.dataset import Dataset, NothingFound
 from faceloom.reading.export import ExportDataset
-from faceloom.reading.mix.copies import CrossDatasetCopies, find_cross_dataset_copies, read_input_stamps
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
 from faceloom.reading.mix.selection import MixedSelection
 from faceloom.reading.notebook import NotebookSample, render_html_table
@@ -30,6 +29,8 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
+from faceloom.usable.copies import read_input_stamps
+from faceloom.usable.samples import ComparisonCache, find_usable_samples, refuse_unfit_dataset
 
 if TYPE_CHECKING:
     from faceloom.reading.sample_dataset import SampleDataset
@@ -58,9 +59,9 @@ class DatasetMix(Dataset):
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
     scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that
-    ``faceloom copies`` has found between the datasets. Footage that a reviewer has dropped in one dataset is excluded
-    from all. So is footage that ``where`` singles out for exclusion, as ``source_key <> 'a.mp4'`` does. If an earlier
-    dataset uses a sample's id for another video, the sample's ``__key__`` is ``ID@INDEX``.
+    ``faceloom copies`` has found between the datasets. Footage that was taken down from one dataset, or dropped in it, is
+    excluded from all. So is footage that ``where`` singles out for exclusion, as ``source_key <> 'a.mp4'`` does. If an
+    earlier dataset uses a sample's id for another video, the sample's ``__key__`` is ``ID@INDEX``.
 
     Attributes:
         datasets: The members of the mix.
@@ -71,7 +72,7 @@ class DatasetMix(Dataset):
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
         self._cached_ids: tuple[dict[int, str], _StoredIds] | None = None
-        self._cached_copies: tuple[object, dict[int, CrossDatasetCopies]] | None = None
+        self._comparison = ComparisonCache()
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
 
         # Convert the weights to quotas: each dataset's whole number of draws out of every 4096. Only the weight and a
@@ -98,7 +99,7 @@ class DatasetMix(Dataset):
 
     def count(self, scope: Scope = "training") -> int:
         """Return the total number of samples in ``scope``, regardless of the weights."""
-        datasets = self.datasets if scope == "stored" else self._exclude_duplicates()
+        datasets = self.datasets if scope == "stored" else self._open_members(scope)
         return sum(dataset.count(scope) for dataset in datasets)
 
     def batches(
@@ -117,7 +118,7 @@ class DatasetMix(Dataset):
             else [name for name in requested_columns if name != DATASET_INDEX_KEY] or ["clip_id"]
         )
         readers = []
-        datasets = self._exclude_duplicates(where)
+        datasets = self._open_members(scope, where)
         for dataset in datasets:
             with _name_dataset_in_errors(dataset):
                 readers.append(dataset.batches(member_columns, where=where, scope=scope))
@@ -130,8 +131,10 @@ class DatasetMix(Dataset):
         # If another member has these columns, raise an error for the member that omits them, instead of filling its
         # rows with nulls.
         for dataset in datasets if member_columns is None else ():
+            if isinstance(dataset, ExportDataset):
+                continue
             with _name_dataset_in_errors(dataset):
-                dataset.read_table().require_complete_measures(schema.names)
+                dataset.find_usable(scope).table.require_complete_measures(schema.names)
         schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
         schema = schema if requested_columns is None else pa.schema(map(schema.field, dict.fromkeys(requested_columns)))
         batches = (_conform_to_schema(batch, index, schema) for index, reader in enumerate(readers) for batch in reader)
@@ -200,8 +203,6 @@ class DatasetMix(Dataset):
         datasets = {
             index: dataset for index, dataset in enumerate(self.datasets) if not isinstance(dataset, ExportDataset)
         }
-        for index, dataset in datasets.items():
-            dataset.check_scope(stored.records[index], scope)
         if scope == "stored":
             return {index: stored.rows[index] for index in datasets}
 
@@ -209,11 +210,13 @@ class DatasetMix(Dataset):
         stamps = read_input_stamps([dataset.path for dataset in datasets.values()])
         cached = stored.rows_by_scope.get(scope)
         if cached and stamps is not None and cached[0] == stamps:
+            for index, dataset in datasets.items():  # The stamps do not cover the originals of a repack.
+                refuse_unfit_dataset(dataset.path, stored.records[index], "new")
             return cached[1]
-        members = self._exclude_duplicates()
+        members = self._open_members(scope)
         rows_by_dataset = {}
         for index in datasets:
-            left_out_ids = members[index].read_table().read_left_out(scope)["clip_id"]
+            left_out_ids = members[index].find_usable(scope).left_out["clip_id"]
             rows = stored.rows[index]
             rows_by_dataset[index] = rows.filter(pc.invert(is_among(rows["clip_id"], left_out_ids)))
         stored.rows_by_scope[scope] = (stamps, rows_by_dataset)
@@ -234,7 +237,7 @@ class DatasetMix(Dataset):
                 "webdataset() yields each sample once, and does not support weights; use loader(), or torch() with "
                 "its sampler"
             )
-        selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope), where)
+        selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope), scope, where)
         return MixedSelection(
             {index: selection for index, selection in enumerate(selections) if selection is not None},
             self._read_stored_ids().keys,
@@ -262,7 +265,7 @@ class DatasetMix(Dataset):
 
         if not state:
             return MixedSampleDataset(
-                self._map_datasets(open_sample_dataset, where), self._quotas, self._read_stored_ids().keys
+                self._map_datasets(open_sample_dataset, scope, where), self._quotas, self._read_stored_ids().keys
             )
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
@@ -279,7 +282,7 @@ class DatasetMix(Dataset):
         ]
         return MixedSampleDataset(opened_datasets, self._quotas, self._read_stored_ids().keys)
 
-    def _map_datasets[T](self, function: Callable[[Dataset], T], where: str | None) -> list[T | None]:
+    def _map_datasets[T](self, function: Callable[[Dataset], T], scope: Scope, where: str | None) -> list[T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
 
         Raises:
@@ -288,7 +291,7 @@ class DatasetMix(Dataset):
         """
         results: list[T | None] = []
         empty_reasons = []
-        for dataset in self._exclude_duplicates(where):
+        for dataset in self._open_members(scope, where):
             try:
                 with _name_dataset_in_errors(dataset):
                     results.append(function(dataset))
@@ -303,47 +306,18 @@ class DatasetMix(Dataset):
             logger.warning("%s; the mix continues without it", reason)
         return results
 
-    def _exclude_duplicates(self, where: str | None = None) -> list[Dataset]:
-        """Return shallow copies of the datasets whose scopes exclude the duplicates of other datasets' footage.
+    def _open_members(self, scope: Scope, where: str | None = None) -> list[Dataset]:
+        """Return shallow copies of the members for one call, each with the samples that the mix may use."""
+        members = [copy.copy(dataset) for dataset in self.datasets]
 
-        Args:
-            where: The condition that will be applied to the datasets, if any.
-        """
-        datasets = [copy.copy(dataset) for dataset in self.datasets]
-        for index, copies in self._find_copies(where).items():
-            datasets[index].copies, datasets[index].barred_copies = copies
-        return datasets
-
-    def _find_copies(self, where: str | None) -> dict[int, CrossDatasetCopies]:
-        """Find the samples whose footage another dataset supplies or excludes, by the index of their dataset.
-
-        Without a condition, the datasets are compared again only if one has changed since the previous call. A condition
-        may depend on any table, and its caller reads every block anyway.
-        """
-        # Exports are not compared, because they lack the tables that record copies.
-        datasets = {
-            index: dataset for index, dataset in enumerate(self.datasets) if not isinstance(dataset, ExportDataset)
-        }
-        if len(datasets) < 2:
-            return {}
-        stamps = read_input_stamps([dataset.path for dataset in datasets.values()]) if where is None else None
-        if self._cached_copies and self._cached_copies[0] == stamps:
-            return self._cached_copies[1]
-        tables = {index: dataset.read_table() for index, dataset in datasets.items()}
-
-        def list_excluded(index: int) -> pa.Array:
-            with explain_missing_package("where="):
-                from faceloom.shards.query.where import list_excluded_ids
-
-            with _name_dataset_in_errors(datasets[index]):
-                return list_excluded_ids(tables[index], str(where))
-
-        copies = find_cross_dataset_copies(tables, None if where is None else list_excluded)
-
-        # An unfinished dataset grows without a change to its record.
-        if stamps is not None and all(table.record.complete for table in tables.values()):
-            self._cached_copies = (stamps, copies)
-        return copies
+        # Exports are not compared, because they lack the tables that identify their footage.
+        datasets = [member for member in members if not isinstance(member, ExportDataset)]
+        with explain_missing_package("where="):
+            roots = [dataset.path for dataset in datasets]
+            results = find_usable_samples(roots, scope, where=where, cache=self._comparison)
+        for dataset, usable in zip(datasets, results, strict=True):
+            dataset.usable_in_mix = usable
+        return members
 
     def _read_stored_ids(self) -> _StoredIds:
         """Read the ids of all stored samples, and find those that the datasets use for different videos.
@@ -381,7 +355,7 @@ class DatasetMix(Dataset):
     def _repr_html_(self) -> str:
         """Render the size and weight of each dataset for notebooks."""
         weights = [f", weight {weight:g}" for weight in self.weights] if self.weights else [""] * len(self.datasets)
-        pairs = zip(self._exclude_duplicates(), weights, strict=True)
+        pairs = zip(self._open_members("training"), weights, strict=True)
         return render_html_table(
             {str(dataset.path): pluralize(len(dataset), "sample", grouped=True) + weight for dataset, weight in pairs}
         )

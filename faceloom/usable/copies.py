@@ -25,6 +25,7 @@ from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.decisions import left_out
+from faceloom.shards.format.inventory import INVENTORY_NAME
 from faceloom.shards.format.source_identity import pair_with_checksums
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.relations import RELATIONS_NAME, concat_relations
@@ -113,7 +114,9 @@ def read_input_stamps(roots: Sequence[Path]) -> dict[Path, object] | None:
 
     This costs one listing per remote dataset. The result is None if a storage cannot be listed, or has no ETags.
     """
-    names = [RECORD_NAME, RELATIONS_NAME, *(kind.name for kind in DATASET_FILE_KINDS if kind.affects == "scope")]
+    # The inventory lists the receipts, of which a dataset may gain one without losing a sample.
+    names = [RECORD_NAME, RELATIONS_NAME, INVENTORY_NAME]
+    names += [kind.name for kind in DATASET_FILE_KINDS if kind.affects == "scope"]
     try:
         stamps = read_change_stamps(root / name for root in roots for name in names)
     except OSError:

@@ -1,0 +1,6 @@
+"""Decide which samples may be used. Every way out of a dataset asks ``find_usable_samples`` in ``samples.py``.
+
+A dataset's own drops, people and duplicates come from ``shards/decisions/left_out.py``. The other modules here add what
+one dataset's tables cannot tell: ``takedowns.py`` applies receipts, ``copies.py`` finds the footage that several
+datasets share, and ``held_out.py`` finds what they share with the validation data.
+"""

@@ -1,0 +1,198 @@
+"""Find the samples of one or several datasets that may be used, and the reason for each that may not.
+
+A new rule belongs in :func:`find_usable_samples`, and a new reader gets its samples from it.
+
+The modules that compare datasets or evaluate conditions are imported on first use, so that opening one dataset does not
+pay for them, and works without DuckDB and SciPy.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.id_index import is_among
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.outdated import refuse_outdated
+from faceloom.shards.contents.table import SampleTable, Scope
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.left_out import make_left_out_rows
+from faceloom.shards.format.unfinished import refuse_unfinished_build
+from faceloom.usable.takedowns import find_put_back, find_taken_down_elsewhere
+
+if TYPE_CHECKING:
+    from faceloom.usable.held_out import HeldOutSamples
+
+Work = Literal["new", "resumed", "update"]
+"""What the samples are needed for, which decides whether a dataset is refused as a whole.
+
+- ``new``: a new reader, run or derivative. The build must be finished, and a repack must be up to date.
+- ``resumed``: a run that has its own list of samples. Only a repack that has missed a takedown is refused.
+- ``update``: a step of a command that is still changing the dataset, or a report. Nothing is refused.
+"""
+_UNMATCHED_REASON = "does not meet the condition"
+
+
+@dataclass
+class UsableSamples:
+    """The answer of :func:`find_usable_samples` for one dataset.
+
+    Attributes:
+        table: The dataset's table of samples. Its scopes include all that was excluded, apart from the condition.
+        exclusions: Phrases that count what only the other datasets have excluded, such as "2 samples whose footage
+            another dataset supplies".
+    """
+
+    table: SampleTable
+    scope: Scope
+    where: str | None = None
+    exclusions: list[str] = field(default_factory=list)
+
+    @cached_property
+    def matching_ids(self) -> pa.Array | None:
+        """The ids that meet the condition, whether they are in the scope or not, or None if there is no condition."""
+        if self.where is None:
+            return None
+        from faceloom.shards.query.where import select_ids
+
+        return select_ids(self.table, self.where, self.scope)
+
+    @cached_property
+    def left_out(self) -> pa.Table:
+        """The ``clip_id``, ``part`` and ``reason`` of each stored sample that may not be used."""
+        rows = self.table.read_left_out(self.scope)
+        if self.matching_ids is None:
+            return rows
+        in_scope = self.table.read(["clip_id", "part"], self.scope)
+        unmatched = in_scope.filter(pc.invert(is_among(in_scope["clip_id"], self.matching_ids)))
+        return pa.concat_tables([rows, make_left_out_rows(unmatched, _UNMATCHED_REASON)])
+
+    def exclude(self, exclusion: "_Exclusion") -> None:
+        """Leave out further samples, and count them in ``exclusions`` if training would have got any."""
+        if num_new := self.table.sources.exclude(exclusion.rows, is_barred=exclusion.is_barred):
+            self.exclusions.append(f"{pluralize(num_new, 'sample', grouped=True)} {exclusion.phrase}")
+
+
+@dataclass(frozen=True)
+class _Exclusion:
+    """Samples that one rule leaves out of one dataset.
+
+    Attributes:
+        rows: The samples with their reasons.
+        phrase: Describes the samples in a message, after their number.
+        is_barred: Whether they are also outside the scope ``not_dropped``.
+    """
+
+    rows: pa.Table
+    phrase: str
+    is_barred: bool
+
+
+@dataclass
+class ComparisonCache:
+    """Remembers what the datasets of a mix exclude from each other, until one of them changes."""
+
+    stamps: object = None
+    exclusions: list[tuple[int, _Exclusion]] = field(default_factory=list)
+
+
+def find_usable_samples(
+    datasets: Sequence[Path | SampleTable],
+    scope: Scope = "training",
+    *,
+    work: Work = "new",
+    where: str | None = None,
+    held_out: "HeldOutSamples | None" = None,
+    others: Sequence[Path] = (),
+    searches_buckets: bool = False,
+    cache: ComparisonCache | None = None,
+) -> list[UsableSamples]:
+    """Return, for each of the datasets that are used together, the samples that may be used.
+
+    The scope ``not_dropped``, which is for inspection, lacks what was taken down, dropped or replaced. The scope
+    ``training``, which is also that of validation, further lacks the people whom ``--person`` did not choose, worse
+    duplicates, and what is held out. A takedown, a drop, or a video that the condition excludes by name, counts in all
+    datasets. The scope ``stored`` has every sample, and refuses nothing.
+
+    Args:
+        datasets: The folders of different datasets, or new tables of their samples.
+        where: An SQL condition that the samples must meet.
+        held_out: The validation data of a training run.
+        others: Further datasets of the same run, whose takedowns count too.
+        searches_buckets: Whether the original of a repack may be looked for in remote storage.
+        cache: Where to keep the comparison of several datasets for the next call with the same ones.
+
+    Raises:
+        UserError: If a file is lost or damaged, or if a dataset is unfit for this kind of work.
+    """
+    tables = [dataset if isinstance(dataset, SampleTable) else SampleTable(dataset) for dataset in datasets]
+    results = [UsableSamples(table, scope, where) for table in tables]
+    for table in tables if scope != "stored" else ():
+        refuse_unfit_dataset(table.root, table.record, work, searches_buckets=searches_buckets)
+        table.sources.exclude(find_put_back(table), is_barred=True)
+    if len(tables) + len(others) > 1:
+        _compare_datasets(results, others, where, cache)
+    for result in results if held_out is not None else ():
+        result.exclude(_Exclusion(*held_out.find_shared(result.table), is_barred=False))
+    return results
+
+
+def refuse_unfit_dataset(root: Path, record: DatasetRecord, work: Work, *, searches_buckets: bool = False) -> None:
+    """Raise :class:`UserError` if no sample of a dataset may be used for this kind of work.
+
+    :func:`find_usable_samples` does so itself. This is for callers that already have their list of samples.
+    """
+    # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
+    if work == "update" or not record.complete:
+        return
+    if work == "new":
+        refuse_unfinished_build(root, record.checksum)
+    refuse_outdated(root, record, only_takedowns=work == "resumed", searches_buckets=searches_buckets)
+
+
+def _compare_datasets(
+    results: Sequence[UsableSamples], others: Sequence[Path], where: str | None, cache: ComparisonCache | None
+) -> None:
+    """Exclude from each dataset what another one has taken down, dropped or excluded by name, or supplies itself."""
+    from faceloom.usable.copies import find_cross_dataset_copies, read_input_stamps
+
+    # A condition may depend on any table, and an unfinished dataset grows without a change to its record.
+    tables = [result.table for result in results]
+    is_cacheable = cache is not None and where is None and all(table.record.complete for table in tables)
+    stamps = read_input_stamps([table.root for table in tables]) if is_cacheable else None
+    if cache is not None and stamps is not None and stamps == cache.stamps:
+        for index, exclusion in cache.exclusions:
+            results[index].exclude(exclusion)
+        return
+
+    exclusions = []
+
+    def exclude(index: int, exclusion: _Exclusion) -> None:
+        results[index].exclude(exclusion)
+        exclusions.append((index, exclusion))
+
+    def list_excluded(index: int) -> pa.Array:
+        from faceloom.shards.query.where import list_excluded_ids
+
+        try:
+            return list_excluded_ids(tables[index], str(where))
+        except UserError as error:
+            if str(tables[index].root) not in str(error):
+                error.args = (f"{tables[index].root}: {error}",)
+            raise
+
+    # Takedowns come first, so that no sample is left out in favour of one that is barred.
+    for index, rows in enumerate(find_taken_down_elsewhere(tables, others)):
+        exclude(index, _Exclusion(rows, "that another dataset has taken down", is_barred=True))
+    copies_by_index = find_cross_dataset_copies(dict(enumerate(tables)), None if where is None else list_excluded)
+    for index, copies in copies_by_index.items():
+        exclude(index, _Exclusion(copies.barred, "whose footage was dropped in another dataset", is_barred=True))
+        exclude(index, _Exclusion(copies.redundant, "whose footage another dataset supplies", is_barred=False))
+    if cache is not None and stamps is not None:
+        cache.stamps = stamps
+        cache.exclusions = exclusions
