@@ -180,8 +180,7 @@ class ShardedDataset:
 
         # A bare list of skipped samples comes from a reader that has checked the dataset itself.
         if resuming and resuming.keys() != {skipped.LEFT_OUT_KEY} and _CHAIN_SEPARATOR not in files.root:
-            root = location(files.root)
-            refuse_unfit_dataset(root, files.load_records([])[0], "resumed")
+            refuse_unfit_dataset(location(files.root), "resumed")
 
         # If a loader's state lacks this dataset's checksum, a resumed run does two things that can change its
         # numbering. With `leave_out`, it works out anew which samples to skip. And it reads the dataset as it was

@@ -26,7 +26,6 @@ from faceloom.host.gpu.device import gpu_fault
 from faceloom.host.gpu.errors import is_gpu_full
 from faceloom.host.gpu.old_gpus import is_old_gpu
 from faceloom.host.messages.advice import format_next
-from faceloom.lineage.outdated import refuse_outdated
 from faceloom.lineage.uses import RUN_RECORD_FILE
 from faceloom.shards.format.leases import refuse_during_takedown
 from faceloom.shards.loader import resume
@@ -70,6 +69,7 @@ from faceloom.training.stage import Stage
 from faceloom.training.stage_validator import StageValidator
 from faceloom.training.step_report import Reporter
 from faceloom.training.validation.cadence import list_validation_steps
+from faceloom.usable.samples import refuse_unfit_dataset
 
 
 def train(job: Job) -> bool:
@@ -149,12 +149,12 @@ def _train_in_group(job: Job, world: World) -> bool:
 
 
 def _refuse_unusable_data(job: Job, root: Path) -> None:
-    """Raise :class:`UserError` if the dataset ``root`` is out of date, or if a new run would begin during a takedown."""
+    """Raise :class:`UserError` if a resumed run's dataset has missed a takedown, or a new run would begin during one."""
     # With `resume`, a run that has not begun yet starts afresh.
-    is_resumed = job.resume and RUN_RECORD_FILE in file_names(job.out)
-    if not is_resumed:
+    if job.resume and RUN_RECORD_FILE in file_names(job.out):
+        refuse_unfit_dataset(root, "resumed", searches_buckets=True)
+    else:
         refuse_during_takedown(root)
-    refuse_outdated(root, only_takedowns=is_resumed)
 
 
 class _TrainingRun:

@@ -36,7 +36,7 @@ from faceloom.curation.card.sections import CHECKS_KEY, inherit_checks, summaris
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.lineage.originals import link_repack
-from faceloom.lineage.outdated import OriginalChanges, find_changes, refuse_outdated
+from faceloom.lineage.outdated import OriginalChanges, find_changes
 from faceloom.lineage.registration import adopt_derivatives
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.contents.carry_over import DerivedDataset
@@ -52,7 +52,6 @@ from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.public_names import redact_source_paths
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
@@ -63,12 +62,12 @@ from faceloom.shards.query.traits import read_traits
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import CAPTIONS, COLUMNS
 from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
-from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, TRAINING_SIDE
 from faceloom.splits.split import split_people
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder
+from faceloom.usable.samples import UsableSamples, find_usable_samples, refuse_unfit_dataset
 
 
 @dataclass(frozen=True)
@@ -158,6 +157,10 @@ def repack(
     record, layers = open_source(dataset, out, renew=renew)
     changes = find_changes(dataset, record) if renew else OriginalChanges(dataset)
     sample_table = SampleTable(dataset, record)
+    # `open_source` has already checked the dataset as a whole.
+    (usable,) = find_usable_samples(
+        [sample_table], "training" if scope == "training" else "not_dropped", work="update", where=where
+    )
     held_out = None
     notes: tuple[str, ...] = ()
 
@@ -176,7 +179,7 @@ def repack(
         new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, record, out))}
         stored_layers = _load_ledgers(dataset, record, layers)
         selected_rows, scope_notes = _restrict_to_scope(
-            sample_table, stored_layers[0], _select_rows(sample_table, stored_layers[0], where, scope), scope
+            sample_table, stored_layers[0], _select_rows(usable, stored_layers[0]), scope
         )
 
         if renew:
@@ -318,8 +321,7 @@ def open_source(dataset: AnyPath, out: AnyPath, *, renew: bool = False) -> tuple
     out = location(out)
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
-    refuse_unfinished_build(dataset, record.checksum)
-    refuse_outdated(dataset, record, only_takedowns=renew)
+    refuse_unfit_dataset(dataset, "resumed" if renew else "new", record, searches_buckets=True)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 
@@ -363,20 +365,17 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
     return [base, *other_layers]
 
 
-def _select_rows(table: SampleTable, base: StoredLayer, where: str | None, scope: str) -> npt.NDArray[np.int64]:
-    """Return the ascending indices of the rows of ``base`` that meet ``where`` and were not taken down.
+def _select_rows(usable: UsableSamples, base: StoredLayer) -> npt.NDArray[np.int64]:
+    """Return the ascending indices of the rows of ``base`` that meet the condition and were not taken down.
 
     Raises:
         UserError: If the condition is invalid, or no row is left.
     """
-    is_selected = np.ones(len(base.rows), bool)
-    if where is not None:
-        from faceloom.shards.query.where import select_ids  # DuckDB is slow to import
-
-        clip_ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
-        is_selected &= pc.is_in(base.rows["clip_id"], clip_ids).to_numpy()
-    # Skip samples that a takedown has removed. They are present only if somebody has put old files back.
-    is_selected &= ~read_takedown_keys(base.root).rows(base.rows)
+    # The samples of a takedown are present only if somebody has put old files back.
+    is_selected = ~usable.table.taken_down.rows(base.rows)
+    where = usable.where
+    if usable.matching_ids is not None:
+        is_selected &= pc.is_in(base.rows["clip_id"], usable.matching_ids).to_numpy()
     if not is_selected.any():
         raise UserError(
             f"none of the {len(base.rows)} samples matches: {where}" if where else "the dataset has no samples"

@@ -22,7 +22,9 @@ from faceloom.lineage.outdated import refuse_outdated
 from faceloom.shards.contents.table import SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import make_left_out_rows
+from faceloom.shards.decisions.stills import StillRow, resolve_still_decisions
 from faceloom.shards.format.unfinished import refuse_unfinished_build
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.usable.takedowns import find_put_back, find_taken_down_elsewhere
 
 if TYPE_CHECKING:
@@ -133,7 +135,7 @@ def find_usable_samples(
     tables = [dataset if isinstance(dataset, SampleTable) else SampleTable(dataset) for dataset in datasets]
     results = [UsableSamples(table, scope, where) for table in tables]
     for table in tables if scope != "stored" else ():
-        refuse_unfit_dataset(table.root, table.record, work, searches_buckets=searches_buckets)
+        refuse_unfit_dataset(table.root, work, table.record, searches_buckets=searches_buckets)
         table.sources.exclude(find_put_back(table), is_barred=True)
     if len(tables) + len(others) > 1:
         _compare_datasets(results, others, where, cache)
@@ -142,16 +144,28 @@ def find_usable_samples(
     return results
 
 
-def refuse_unfit_dataset(root: Path, record: DatasetRecord, work: Work, *, searches_buckets: bool = False) -> None:
+def find_usable_stills(root: Path) -> list[StillRow]:
+    """Return the stills of a dataset that may be trained on.
+
+    A still belongs to a face track, which may have no sample, so takedowns, drops and ``--person`` apply to that track.
+    """
+    stills = [row for row in resolve_still_decisions(root) if not row["left_out"]]
+    taken_down = read_takedown_keys(root) if stills else None
+    return [row for row in stills if not (taken_down and taken_down.has(row))]
+
+
+def refuse_unfit_dataset(
+    root: Path, work: Work, record: DatasetRecord | None = None, *, searches_buckets: bool = False
+) -> None:
     """Raise :class:`UserError` if no sample of a dataset may be used for this kind of work.
 
     :func:`find_usable_samples` does so itself. This is for callers that already have their list of samples.
     """
     # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
-    if work == "update" or not record.complete:
+    if work == "update" or (record is not None and not record.complete):
         return
     if work == "new":
-        refuse_unfinished_build(root, record.checksum)
+        refuse_unfinished_build(root, (record or DatasetRecord.load(root)).checksum)
     refuse_outdated(root, record, only_takedowns=work == "resumed", searches_buckets=searches_buckets)
 
 

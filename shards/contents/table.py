@@ -54,6 +54,7 @@ class SampleTable:
         record: The dataset's record. By default it is loaded from ``root``.
         blocks: The blocks to read. By default, all that the record lists, or that an unfinished run has committed.
         reviewed: Whether the reviewers' drops and captions count.
+        checks_files: Whether to look for lost files at once. Otherwise, a loss is noticed when the file is needed.
 
     Attributes:
         sources: The files beside the ledger, which are loaded on first use.
@@ -66,10 +67,12 @@ class SampleTable:
         *,
         blocks: Sequence[int] | None = None,
         reviewed: bool = True,
+        checks_files: bool = True,
     ) -> None:
         self.root = root
         self.record = record or DatasetRecord.load(root)
-        raise_if_files_lost(root)
+        if checks_files:
+            raise_if_files_lost(root)
         if blocks is None:
             blocks = range(self.record.manifest.blocks) if self.record.complete else list_committed_blocks(root)
         self.sources = SideTableCache(root, self.record, blocks, reviewed)

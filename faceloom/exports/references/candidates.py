@@ -39,10 +39,10 @@ from faceloom.exports.split import ExportSplit
 from faceloom.exports.targets.target import Target
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.measure_rows import read_measure_rows
-from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE
+from faceloom.usable.samples import find_usable_samples
 
 VIDEOS = 3
 """The number of other videos from which the clips of one person in one video take references.
@@ -100,7 +100,8 @@ class ReferenceChooser:
         # An export states only the licence of a clip's own source, so its references must have the same licence. To
         # ensure that, a person counts as a different person under each licence.
         group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
-        self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
+        (usable,) = find_usable_samples([dataset], work="update")
+        self._is_usable = is_chosen(samples, chosen, usable.left_out["clip_id"])
 
         # If videos of one person are held out, that person counts as a different person on each side.
         if split is not None:

@@ -38,6 +38,7 @@ from faceloom.shards.decisions.verdicts import get_withheld_reason
 from faceloom.shards.side_tables.prompts import read_prompts
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage import whole_files as storage
+from faceloom.usable.samples import find_usable_stills
 
 _STILLS_PER_TASK = 500
 
@@ -69,9 +70,7 @@ def sync_stills(
     Args:
         before_change: Called before the list is updated, if any entry differs.
     """
-    # These are the dataset's stills with the reviewers' decisions applied. `left_out` is the reason to omit one, or
-    # None.
-    wanted_rows = [row for row in resolve_still_decisions(dataset) if not row["left_out"] and row["caption"]]
+    wanted_rows = [row for row in find_usable_stills(dataset) if row["caption"]]
     old_stills = {still.still_id: still for still in restore_stills_list(dataset, out)}
     if not wanted_rows and not old_stills:
         return StillChanges()

@@ -21,11 +21,11 @@ from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
 from faceloom.exports.selection.silence import find_surplus
 from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import NO_SIDE_MESSAGE, SET_ASIDE_STATES, STATES_WITH_FILES, ClipExportState, read_state
-from faceloom.shards.contents.columns import SideTableCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import filter_still_left_out
 from faceloom.shards.decisions.trims import find_renamed_samples
+from faceloom.usable.samples import find_usable_samples
 
 
 class WantedClips:
@@ -58,7 +58,9 @@ class WantedClips:
         """The ids of the chosen clips of all blocks, including those that stand in for twins. None if no choice was
         passed.
         """
-        self.side_tables = SideTableCache(dataset, base, range(base.manifest.blocks), reviewed=True)
+        # A takedown must be able to update an export even if the dataset has lost a file that this does not need.
+        table = SampleTable(dataset, base, blocks=range(base.manifest.blocks), checks_files=False)
+        self.side_tables = find_usable_samples([table], work="update")[0].table.sources
         """The dataset's tables of samples that are left out, dropped or replaced."""
         self.left_out = self._find_exclusions()
         """The reason for each sample that the export leaves out."""

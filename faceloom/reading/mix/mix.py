@@ -211,7 +211,7 @@ class DatasetMix(Dataset):
         cached = stored.rows_by_scope.get(scope)
         if cached and stamps is not None and cached[0] == stamps:
             for index, dataset in datasets.items():  # The stamps do not cover the originals of a repack.
-                refuse_unfit_dataset(dataset.path, stored.records[index], "new")
+                refuse_unfit_dataset(dataset.path, "new", stored.records[index])
             return cached[1]
         members = self._open_members(scope)
         rows_by_dataset = {}
