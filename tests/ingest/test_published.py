@@ -309,3 +309,15 @@ def test_an_animated_picture_is_no_photo(tmp_path, suffix):
     found = Listed(tmp_path, tmp_path, PLAIN_LISTING, photos=True)
     assert [*found.rows] == [f"still.{suffix}"]
     assert f"moves.{suffix}: is an animated image" in found.told
+
+
+def test_long_metadata_cells_are_not_all_held_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(parquets, "_MAX_SAMPLE_BYTES", 100_000)
+    cell = f'{{"caption": "A man talks.", "landmarks": {[0.5] * 2000}}}'
+    write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(1, 100) * 200, "metadata": [cell] * 200})})
+    tracemalloc.start()
+    names = [member.name for member in index.read_index(str(tmp_path / "a.parquet")).list_members()]
+    peak_bytes = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert sum(name.endswith(".txt") for name in names) == 200
+    assert peak_bytes < 200 * 2000 * 32 / 2  # A float in a list takes 32 bytes.

@@ -70,6 +70,7 @@ PACKERS: dict[str, Callable[[dict[str, bytes]], bytes]] = {
     "deflated.zip": lambda files: pack_zip(files, zipfile.ZIP_DEFLATED),
     "bzip2.zip": lambda files: pack_zip(files, zipfile.ZIP_BZIP2),
     "lzma.zip": lambda files: pack_zip(files, zipfile.ZIP_LZMA),
+    "zstd.zip": lambda files: pack_zip(files, zipfile.ZIP_ZSTANDARD),
     "64.ZIP": lambda files: pack_zip(files, zip64=True),
     "piped.zip": lambda files: overwrite(pack_zip(files), -6, b"\xff" * 4),  # as `zip -fz -` ends it
     "descriptors.zip": pack_descriptors,

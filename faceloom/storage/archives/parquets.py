@@ -9,7 +9,7 @@ file's bytes itself.
 
 import re
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from contextlib import closing
 from functools import lru_cache
 from itertools import chain, islice
@@ -33,6 +33,9 @@ _NUM_PROBED_VALUES = 8
 """How many values of a binary column are checked for a video header."""
 _NUM_SAMPLE_ROWS = 256
 """How many rows are examined to choose the caption columns."""
+_MAX_SAMPLE_BYTES = 2 << 20
+"""Fewer rows are examined once their text has this size, because parsed JSON takes ten times as much memory."""
+_BATCH_ROWS = 8
 
 
 @lru_cache(64)
@@ -97,10 +100,9 @@ def scan_parquet(parts: ArchiveFiles) -> Generator[ArchiveEntry]:
             used_stems = set[str]()
 
             # PyArrow reads the text columns. Their first rows decide which of them hold the captions.
-            batches = parquet_file.iter_batches(_NUM_SAMPLE_ROWS, columns=text_columns, use_threads=False)
-            rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
-            sample = list(islice(rows, _NUM_SAMPLE_ROWS))
-            rows = chain(sample, rows)
+            batches = parquet_file.iter_batches(_BATCH_ROWS, columns=text_columns, use_threads=False)
+            sample = _read_sample(batches)
+            rows = chain(sample, chain.from_iterable(map(pa.RecordBatch.to_pylist, batches)))
 
             # Expose the fields of metadata cells, such as ``meta``, as columns. ``choose_headings`` then returns the
             # headings to take captions from, best first, and other headings that may also hold captions.
@@ -125,7 +127,7 @@ def scan_parquet(parts: ArchiveFiles) -> Generator[ArchiveEntry]:
                 used_stems.add(stem)
                 stem = f"{heading}/{stem}" if len(video_columns) > 1 else stem
                 yield entry._replace(name=stem + suffix, problem=None if entry.size else "is a row without a video")
-                row_captions = find_captions(flatten_nested_cells(row), caption_headings) if entry.size else []
+                row_captions = _find_row_captions(row, caption_headings) if entry.size else []
                 has_several_captions |= len(row_captions) > 1
                 for text in map(str.encode, row_captions[:1]):
                     yield ArchiveEntry(f"{stem}.txt", len(text), crc=zlib.crc32(text), content=text)
@@ -133,6 +135,23 @@ def scan_parquet(parts: ArchiveFiles) -> Generator[ArchiveEntry]:
                 yield ArchiveEntry(
                     caption_headings[0], problem="has several captions for a video, of which only the first is used"
                 )
+
+
+def _read_sample(batches: Iterator[pa.RecordBatch]) -> list[dict[str, Any]]:
+    """Take the rows from which the caption columns are chosen off the start of some batches."""
+    sample: list[dict[str, Any]] = []
+    num_bytes = 0
+    for batch in batches:
+        sample += batch.to_pylist()
+        num_bytes += batch.nbytes
+        if len(sample) >= _NUM_SAMPLE_ROWS or num_bytes >= _MAX_SAMPLE_BYTES:
+            break
+    return sample
+
+
+def _find_row_captions(row: dict[str, Any], headings: list[str]) -> list[str]:
+    """Return a row's captions. Its metadata cells are parsed only if a heading refers to a field within them."""
+    return find_captions(row if row.keys() >= set(headings) else flatten_nested_cells(row), headings)
 
 
 def _has_videos(archive: ParquetArchive, column_index: int, name: str) -> bool:

@@ -32,7 +32,7 @@ from faceloom.storage.archives.tars import parse_header, scan_tar
 from faceloom.storage.archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
 from faceloom.storage.file_kinds import explain_placeholder_file
 
-INDEX_FORMAT_VERSION = 7
+INDEX_FORMAT_VERSION = 8
 """Part of each index's key. Increase it whenever the same archive would get a different index."""
 NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
 _UNVERIFIED_GZIP_MESSAGE = (

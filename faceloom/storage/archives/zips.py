@@ -48,8 +48,14 @@ _FLAGS_SLICE = slice(8, 10)
 """Where a record of the directory has its flags."""
 _EMPTY_UNICODE_FIELD_HEADER = struct.pack("<HH", 0x7075, 5)
 """The id and the length of an extra field for the name in UTF-8 that has no name in it."""
-_SUPPORTED_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
-_UNSUPPORTED_METHOD_NAMES = {9: "Deflate64", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
+_SUPPORTED_METHODS = (
+    zipfile.ZIP_STORED,
+    zipfile.ZIP_DEFLATED,
+    zipfile.ZIP_BZIP2,
+    zipfile.ZIP_LZMA,
+    zipfile.ZIP_ZSTANDARD,
+)
+_UNSUPPORTED_METHOD_NAMES = {9: "Deflate64", 95: "XZ", 98: "PPMd"}
 _MEMBER_ALLOWANCE_BYTES = 32 << 20
 """The largest uncompressed size of a single member that may exceed :data:`MAX_EXPANSION_RATIO`."""
 _MAX_LZMA_WINDOW_BYTES = 256 << 20
