@@ -35,7 +35,7 @@ from faceloom.video.containers import (
 from faceloom.video.damage.demuxing import PacketDamageScanner
 from faceloom.video.damage.log import FfmpegLogLines, capture_log
 from faceloom.video.damage.packets import VideoPacketIndex
-from faceloom.video.display import read_orientation
+from faceloom.video.display import as_fraction, read_orientation
 from faceloom.video.errors import (
     EmptyFileError,
     LfsPointerError,
@@ -309,6 +309,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
     pts_s, timed = _compute_frame_times(shown_packets, stream, container.format.name)
     rotation, mirrored = read_orientation(stream, first_frame)
     crop = read_stored_crop(container, stream)
+    encoded_aspect = as_fraction(stream.codec_context.sample_aspect_ratio)
 
     # Convert the size changes from packet indices to frame indices.
     sizes = {}
@@ -317,7 +318,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         if timed and packet_index:
             start = int(np.searchsorted(pts_s, (packets[packet_index].pts or 0) * float(stream.time_base or 0)))
         if start < len(pts_s) or not packet_index:
-            sizes[start] = crop.apply_to_size(*size) if crop else size
+            sizes[start] = crop.apply_to_size(*size, encoded_aspect) if crop else size
     size_spans = tuple(_make_size_span(path, start, sizes[start], rotation) for start in sorted(sizes))
     width, height = _find_most_common_size(size_spans, len(pts_s))
     is_incomplete = _count_stored_frames(container, packets) < num_declared_frames

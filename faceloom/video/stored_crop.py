@@ -30,18 +30,31 @@ class StoredCrop(NamedTuple):
     top: int
     bottom: int
 
-    def apply_to_size(self, width: int, height: int, aspect: Fraction | None) -> tuple[int, int, Fraction | None]:
-        """Return the width, the height and the pixel aspect ratio of a stored frame after cropping."""
+    def apply_to_size(
+        self, width: int, height: int, aspect: Fraction | None, encoded_aspect: Fraction | None = None
+    ) -> tuple[int, int, Fraction | None]:
+        """Return the width, the height and the pixel aspect ratio of a stored frame after cropping.
+
+        Args:
+            aspect: The pixel aspect ratio that FFmpeg derives from the container.
+            encoded_aspect: The pixel aspect ratio in the bitstream, if it states one.
+        """
         cropped_width = max(0, width - _round_up_to_even(self.left) - _round_up_to_even(self.right))
         cropped_height = max(0, height - _round_up_to_even(self.top) - _round_up_to_even(self.bottom))
+        if not (aspect and cropped_width and cropped_height):
+            return cropped_width, cropped_height, aspect
 
         # Matroska's display size should be that of the cropped image, but editors of the header leave it at the size
-        # of the whole frame. FFmpeg then reports a ratio that would stretch the rest over the hidden part.
-        if aspect and (
-            aspect.numerator * (width - self.left - self.right) * height
-            == aspect.denominator * (height - self.top - self.bottom) * width
-        ):
-            aspect = Fraction(1)
+        # of the whole frame. FFmpeg then reports a ratio that would stretch the rest over the hidden part. The sign is
+        # that the display size, which is rounded to whole pixels, gives the whole frame a plausible ratio.
+        whole_frame_aspect = aspect * Fraction(
+            (width - self.left - self.right) * height, (height - self.top - self.bottom) * width
+        )
+        true_aspect = encoded_aspect or Fraction(1)
+        if whole_frame_aspect == 1 and aspect != true_aspect:
+            aspect = whole_frame_aspect
+        elif abs(whole_frame_aspect - true_aspect) < min(Fraction(1, width), abs(aspect - true_aspect)):
+            aspect = true_aspect
         return cropped_width, cropped_height, aspect
 
 

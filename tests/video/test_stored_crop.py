@@ -167,3 +167,19 @@ def test_what_was_curated_without_the_crop_is_neither_reused_nor_read_again(tmp_
     monkeypatch.setattr(reuse.ReusableAnalysis, "block_of", lambda *_: 0)
     tables, report = reuse.ReusableAnalysis.from_trims({}).find(clip, "1:00", probe(stored))
     assert (bool(tables), report.changed) == (is_usable, not is_usable)
+
+
+@pytest.mark.parametrize("display_size", [(137, HEIGHT), (137, HEIGHT - 16)], ids=["whole", "corrected"])
+def test_a_cropped_anamorphic_matroska_file_keeps_its_shape(tmp_path, display_size):
+    """The display size is rounded from 96 × 64/45 = 136.5 pixels, and editors may leave it at that of the whole frame."""
+    path = videos.write(tmp_path / "dvd.mkv", FRAMES[:2], sample_aspect=Fraction(64, 45))
+    data = bytearray(path.read_bytes())
+
+    # Replace the muxer's own display size and unit, which follow the stored size, by the element ``Void``.
+    for code in (0xB0, 0xBA, 0xB2):
+        if (at := data.find(bytes([0x54, code]), 0, data.index(b"\x1f\x43\xb6\x75"))) >= 0:
+            data[at : at + 3] = bytes([0xEC, 0x40, data[at + 2] & 0x7F])
+    path.write_bytes(data)
+    probed = probe(str(add_pixel_crop(path, 0, 0, 8, 8, display_size)))
+    assert (probed.width, probed.height) == pytest.approx((136.5, 48), abs=1.6)
+    assert read_display_size(str(path)) == pytest.approx((136.5, 48), abs=0.6)

@@ -22,7 +22,8 @@ def read_display_size(path: str) -> tuple[float, float] | None:
             frame = next(container.decode(stream))  # the rotation is only available from a decoded frame
             size = frame.width, frame.height, as_fraction(stream.sample_aspect_ratio)
             crop = read_stored_crop(container, stream)
-            stored_width, height, aspect = crop.apply_to_size(*size) if crop else size
+            encoded_aspect = as_fraction(stream.codec_context.sample_aspect_ratio)
+            stored_width, height, aspect = crop.apply_to_size(*size, encoded_aspect) if crop else size
             width = stored_width * float(aspect or 1)
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
     except av.FFmpegError, OSError, ValueError, IndexError, StopIteration:
