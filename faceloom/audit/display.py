@@ -147,9 +147,11 @@ def _format_verdict(verdict: "Verdict", config: CurationConfig | None) -> str:
 
 
 def story_as_json(story: RowExplanation) -> dict[str, Any]:
-    """Return a story as a JSON object. The fields ``texts``, ``left_out`` and ``export`` are omitted if they are empty."""
+    """Return a story as a JSON object. Empty ``texts``, ``left_out``, ``export`` and ``segments`` are omitted."""
     return {
-        name: value for name, value in asdict(story).items() if name not in ("texts", "left_out", "export") or value
+        name: value
+        for name, value in asdict(story).items()
+        if name not in ("texts", "left_out", "export", "segments") or value
     }
 
 

@@ -15,7 +15,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.audit.explain import RowExplanation, name_source
+from faceloom.audit.explain import RowExplanation, name_source, span
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
@@ -72,8 +72,11 @@ def render_short_explanation(
     )
     yield Text(f"{name_source(dataset, clip['dataset'], clip['source_key'])}: {sample_summary}", style="bold")
 
-    if outcome["outcome"] == "failed":
-        yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
+    segments = story.segments or ({**outcome, "clip_id": clip["of_clip"] or clip["clip_id"], "part": story.part},)
+    for segment in segments:
+        if segment["outcome"] == "failed":
+            place = f"{span(segment)}: " if story.segments else ""
+            yield Text(f"{place}failed in {segment['stage']}: {segment['error']}: {segment['message']}")
     if outcome["outcome"] == "unknown":
         yield Text("The video passes the filters with these settings, but must be processed again.")
 
@@ -95,10 +98,11 @@ def render_short_explanation(
         stretch for stretch in story.stretches if stretch["outcome"] == "rejected" and stretch["value"] is not None
     ]
     if rejected_stretches:
-        video_id = clip["of_clip"] or clip["clip_id"]
-        watermarked_stretches = (
-            find_watermarked(dataset, story.part, video_id, rejected_stretches) if config.overlays.watermarks else []
-        )
+        watermarked_stretches = [
+            stretch
+            for segment in (segments if config.overlays.watermarks else ())
+            for stretch in find_watermarked(dataset, segment["part"], segment["clip_id"], rejected_stretches)
+        ]
         yield from map(
             Text,
             _iter_advice(

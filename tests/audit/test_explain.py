@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from faceloom.audit.explain import explain
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.curation.rules.table import RULES
@@ -112,12 +113,26 @@ def test_a_failure_is_told_in_full(tmp_path: Path, run: Run) -> None:
     assert "not reached" in out
 
 
-def test_a_source_of_several_clips_is_asked_for_by_id(tmp_path: Path) -> None:
-    first = decided(0)
-    second = replace(decided(0), clip=replace(first.clip, t0_s=4.0, t1_s=9.5))
-    write_whole_dataset(tmp_path / "dataset", [[first, second]])
-    with pytest.raises(UserError, match=rf"2 segments .*{first.clip.clip_id} \(0 s to the end\), .*\(4 s to 9.5 s\)"):
-        explain(tmp_path / "dataset", "0.mp4")
+def test_a_source_of_several_clips_is_asked_for_by_id(tmp_path: Path, run) -> None:
+    """An id finds one segment, and the video's name finds all of them, in whichever blocks they are."""
+    clip = decided(0).clip
+    first, second, third = (
+        Decision(replace(clip, t0_s=t0_s, t1_s=t1_s), outcome, stretches=[Stretch(0, t0_s, t1_s, *stretch)])
+        for t0_s, t1_s, outcome, stretch in [
+            (0.0, 4.0, Failed("probe", "OSError", "the disk hung"), ("failed", None)),
+            (4.0, 9.5, Rejected("no_face", 0, 1), ("rejected", "no_face")),
+            (9.5, 70.0, Rejected("no_face", 0, 1), ("rejected", "no_face")),
+        ]
+    )
+    write_whole_dataset(tmp_path / "dataset", [[third, first], [second]])
+    story = explain(tmp_path / "dataset", "0.mp4")
+    assert [(stretch["t0_s"], stretch["t1_s"]) for stretch in story.stretches] == [(0, 4), (4, 9.5), (9.5, 70)]
+    assert [segment["clip_id"] for segment in story.segments] == [row.clip.clip_id for row in (first, second, third)]
+    for options in (["--all"], ["--json"], []):
+        code, out, _ = run("explain", tmp_path / "dataset", "0.mp4", *options)
+        assert code == 0
+    assert "0 s to 4 s: failed in probe: OSError: the disk hung" in out
+    assert "to 1:10" in out
     assert explain(tmp_path / "dataset", second.clip.clip_id).clip["t0_s"] == 4.0
 
 
