@@ -13,6 +13,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.curation.pipeline.fetch import list_files
 from faceloom.curation.planning.blocks import get_new_clip_seconds, map_block_sizes
+from faceloom.curation.planning.revisions import hash_manifest_sources
 from faceloom.curation.planning.segments import SplitManifest
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LaterRun
 
@@ -64,11 +65,21 @@ class CurationPlan:
         """Return the duration of each entry of this manifest's blocks, by block number, or an empty dict without segments."""
         if self.segments is None:
             return {}
+        return self._split_by_block(get_new_clip_seconds(self.segments, self.additions))
+
+    def hash_sources_by_block(self) -> dict[int, NDArray[np.uint64]]:
+        """Return the hash of each entry's source, by block number, or an empty dict without segments."""
+        if self.segments is None or not len(self.segments.seconds):
+            return {}
+        sources = hash_manifest_sources(self.segments.manifest, len(self.segments.seconds))
+        is_new = self.additions.is_new if self.additions else None
+        return self._split_by_block(sources if is_new is None else sources[is_new])
+
+    def _split_by_block[T: np.generic](self, values: NDArray[T]) -> dict[int, NDArray[T]]:
+        """Divide an array with a value for each entry of this manifest's blocks, by block number."""
         block_sizes = map_block_sizes(self.record.manifest)
         block_ends = np.cumsum(list(block_sizes.values()), dtype=int)
-        return dict(
-            zip(block_sizes, np.split(get_new_clip_seconds(self.segments, self.additions), block_ends), strict=False)
-        )
+        return dict(zip(block_sizes, np.split(values, block_ends), strict=False))
 
     @property
     def blocks_left(self) -> int:

@@ -44,6 +44,7 @@ from faceloom.curation.planning.worker_memory import (
 from faceloom.curation.preflight import pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
+from faceloom.curation.video_counter import VideoCounter
 from faceloom.errors import UserError
 from faceloom.host.messages.defects import identify_installation
 from faceloom.runtime import executor
@@ -123,6 +124,8 @@ class Runner:
         """The ids of the videos of each block that was handed to the engine and is not yet committed. Only runs with
         segments use it.
         """
+        self.video_counter: VideoCounter | None = None
+        """Counts the finished videos, if the run has segments."""
         self.measure_pool: ServicePool | None = None
         """The pool of workers that run measures on GPUs, if there is one."""
         self._captioning = captioning
@@ -324,6 +327,7 @@ class Runner:
         deputy.output = self.output
         deputy.installation = self.installation
         deputy.undecided_s = {}
+        deputy.video_counter = None
         del deputy.plan, deputy.earlier, deputy.measure_pool, deputy.written, deputy.open_ids
         return deputy
 
@@ -369,7 +373,13 @@ class Runner:
         self.progress.decided_s = sum(
             float(seconds_by_block[block].sum()) for block in self.plan.done & seconds_by_block.keys()
         )
+        if sources_by_block := self.plan.hash_sources_by_block():
+            self.video_counter = VideoCounter(sources_by_block, self.plan.done)
+            self.progress.videos = self.video_counter.num_videos
+            self.progress.videos_decided = self.video_counter.num_finished
         for block, clips in self.plan.blocks():
+            if self.video_counter:
+                self.video_counter.open_block(block, [clip.clip_id for clip in clips])
             if seconds_by_block:
                 self.open_ids[block] = [clip.clip_id for clip in clips]
                 self.undecided_s.update(zip(self.open_ids[block], seconds_by_block[block].tolist(), strict=True))
@@ -479,10 +489,19 @@ class Runner:
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
-            self.progress.decided_s += self.undecided_s.pop(clip.clip_id, 0.0)
+            self._count_processed(clip.clip_id)
             self.watch.metrics.footage(decision.statistics.get("duration_s", 0.0))
         if failure is not None:
             self.watch.failed(clip.clip_id, clip.source_key, failure)
+
+    def _count_processed(self, clip_id: str) -> None:
+        """Add an entry to the footage and the videos that the progress shows as processed, unless it is counted already."""
+        if clip_id not in self.undecided_s:
+            return
+        self.progress.decided_s += self.undecided_s.pop(clip_id)
+        if self.video_counter:
+            self.video_counter.finish_entry(clip_id)
+            self.progress.videos_decided = self.video_counter.num_finished
 
     def committed(self, block: int, shard_bytes: WrittenBlock | int) -> None:
         """Keep a committed block's checksums for sealing the dataset, and update the progress and the metrics.
@@ -492,7 +511,8 @@ class Runner:
         """
         # If another node's engine processed the block, the driver has seen none of its decisions, so count its footage
         # now.
-        self.progress.decided_s += sum(self.undecided_s.pop(clip_id, 0.0) for clip_id in self.open_ids.pop(block, ()))
+        for clip_id in self.open_ids.pop(block, ()):
+            self._count_processed(clip_id)
         if isinstance(shard_bytes, WrittenBlock):
             self.reused.update(shard_bytes.reused or ReuseTally())
             self.written[block] = shard_bytes._replace(reused=None)

@@ -26,7 +26,7 @@ from faceloom.host.messages.numbers import format_duration
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.jobs.lease_file import LeaseObservation, lease_path, observe_lease
 from faceloom.runtime.jobs.state import JobStatus, find_unfinished_jobs, summarise_jobs
-from faceloom.runtime.progress import describe, read_state
+from faceloom.runtime.progress import describe, format_count, read_state
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
@@ -299,7 +299,7 @@ def _describe_driver(driver: LeaseObservation) -> list[str]:
         return [headline, *waiting_lines]
     if not driver.at_work:
         state["clips_per_s"] = None
-    clips_text = f"{state['decided']} of {pluralize(state['clips'], 'video')} processed, including those not saved yet"
+    clips_text = f"{format_count(state)} processed, including those not saved yet"
     saved_text = pluralize(state["blocks_committed"], "block")
     blocks_text = f"{saved_text} of videos saved by this run, {state['blocks_open']} in progress"
     return [headline, *waiting_lines, *(f"  {line}" for line in [clips_text, *describe(state), blocks_text])]

@@ -123,6 +123,10 @@ class Progress:
     """The seconds of footage in all items, if they are known."""
     decided_s: float = 0.0
     """The seconds of footage in the items that have an outcome."""
+    videos: int = 0
+    """The number of videos, if the items may be segments of them. Progress lines then count videos."""
+    videos_decided: int = 0
+    """The number of those videos whose items all have an outcome."""
     footage_pace: Pace = field(default_factory=Pace)
     pool_names: dict[str, str] = field(default_factory=dict)
     """Display names for pools, which :func:`describe` uses. A pool's key in JSON and metrics stays the same."""
@@ -162,6 +166,9 @@ class Progress:
             state["pool_names"] = self.pool_names
         if self.noun != _DEFAULT_NOUN:
             state["noun"] = self.noun
+        if self.videos not in (0, self.clips):
+            state["videos"] = self.videos
+            state["videos_decided"] = self.videos_decided
         if self.footage_s:
             state["footage_s"] = self.footage_s
             state["decided_s"] = self.decided_s
@@ -201,6 +208,8 @@ class State(TypedDict):
     blocks_committed: int
     footage_s: NotRequired[float]
     decided_s: NotRequired[float]
+    videos: NotRequired[int]
+    videos_decided: NotRequired[int]
     pool_names: NotRequired[dict[str, str]]
     noun: NotRequired[str]
 
@@ -252,8 +261,10 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
     with Live(bar, console=console, refresh_per_second=1) as live:
 
         def show(progress: Progress) -> None:
-            bar.update(task, total=progress.clips, completed=progress.decided)
-            details = Text("\n".join(f"  {line}" for line in describe(progress.state())))
+            state = progress.state()
+            num_decided, total = _get_counts(state)
+            bar.update(task, total=total, completed=num_decided)
+            details = Text("\n".join(f"  {line}" for line in describe(state)))
             live.update(Group(bar, details), refresh=True)
 
         yield show
@@ -263,7 +274,7 @@ def _summarise(doing: str, state: State) -> list[str]:
     """Return a one-line summary for a log, and further lines only for problems. ``faceloom status`` shows the rest."""
     left_s = state["left_s"]
     oldest = state["oldest"]
-    line = f"{doing}: {state['decided']} of {pluralize(state['clips'], _get_noun(state))}"
+    line = f"{doing}: {format_count(state)}"
 
     # Append the following parts in order, skipping any that would make the line too long. The list of reasons, which
     # follows the semicolon in the outcomes, is left out.
@@ -283,6 +294,17 @@ def _summarise(doing: str, state: State) -> list[str]:
     if oldest and oldest["seconds"] >= _SLOW_ITEM_S:
         troubles.append(_format_slowest(oldest))
     return [line, *(f"  {part}" for trouble in troubles for part in textwrap.wrap(trouble, _LINE_WIDTH - 2))]
+
+
+def format_count(state: State) -> str:
+    """Say how much of a run is done, as in ``2 of 10 videos``."""
+    num_decided, total = _get_counts(state)
+    return f"{num_decided} of {pluralize(total, _get_noun(state))}"
+
+
+def _get_counts(state: State) -> tuple[int, int]:
+    """Return the finished and the total number of items, or of videos if some items are segments."""
+    return state.get("videos_decided", state["decided"]), state.get("videos", state["clips"])
 
 
 def _get_noun(state: State) -> str:
