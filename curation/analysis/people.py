@@ -212,14 +212,20 @@ def select_track_in_box(
 ) -> list[dict[int, Face]]:
     """Return a list with the track that overlaps ``box`` most, or an empty list if no face has its centre in the box.
 
+    A box without size is a point, and selects the track whose face covers it most often.
+
     Args:
         box: ``(x0, y0, x1, y1)`` in pixels, or as fractions of the frame if no value exceeds 1.
         size: The width and height of the frame.
     """
     box_px = Box(*(np.array(box) * (np.tile(size, 2) if max(box) <= 1 else 1)).tolist())
-    overlaps = [
-        sum(face.box.iou(box_px) for face in track.values() if box_px.holds(face.box.centre)) for track in tracks
-    ]
+
+    def measure_overlap(face_box: Box) -> float:
+        if not box_px.area:
+            return float(face_box.holds(box_px.centre))
+        return face_box.iou(box_px) if box_px.holds(face_box.centre) else 0.0
+
+    overlaps = [sum(measure_overlap(face.box) for face in track.values()) for track in tracks]
     return [tracks[int(np.argmax(overlaps))]] if max(overlaps) > 0 else []
 
 

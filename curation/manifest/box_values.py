@@ -10,7 +10,10 @@ from collections.abc import Sequence
 from faceloom.tables.cell_values import number
 
 Box = tuple[float, float, float, float]
-"""``(left, top, right, bottom)`` in pixels, or as fractions of the frame if all four are at most 1."""
+"""``(left, top, right, bottom)`` in pixels, or as fractions of the frame if all four are at most 1.
+
+A box without width and height is a *point*, which selects the face that covers it.
+"""
 
 _MAX_FRACTION = 2
 """Coordinates are read as fractions of the frame if none exceeds this value.
@@ -36,12 +39,15 @@ def parse_box_numbers(text: str) -> list[float]:
         return []
 
 
-def validate_box(corners: Sequence[float]) -> Box:
+def validate_box(corners: Sequence[float], *, allows_point: bool = False) -> Box:
     """Check the coordinates ``(left, top, right, bottom)``, and return them without the part known to lie outside the
     frame.
 
     Negative values become 0, and fractions above 1 become 1. Pixels have no upper limit, because the frame size is
     unknown.
+
+    Args:
+        allows_point: Whether a box without width and height is valid. Detectors also write one if they find no face.
 
     Raises:
         ValueError: If the values are not four finite numbers in the right order, or if the box lies outside the frame,
@@ -53,6 +59,10 @@ def validate_box(corners: Sequence[float]) -> Box:
     left, top, right, bottom = (
         min(max(0.0, float(coordinate)), 1.0 if is_fractional else math.inf) for coordinate in corners
     )
+    if allows_point and corners[0] == corners[2] and corners[1] == corners[3]:
+        if min(corners) <= 0 or (is_fractional and max(corners) >= 1):
+            raise ValueError("is outside the frame")
+        return left, top, right, bottom
     if corners[0] >= corners[2] or corners[1] >= corners[3]:
         raise ValueError("is not a box: right must be more than left, and bottom more than top")
     if left >= right or top >= bottom:

@@ -126,4 +126,5 @@ def _parse_box(value: object) -> list[float] | None:
         raise ValueError("is not a box of four numbers")
     if all(map(is_missing, value)):
         return None
-    return list(validate_box([math.nan if coordinate is None else float(coordinate) for coordinate in value]))
+    corners = [math.nan if coordinate is None else float(coordinate) for coordinate in value]
+    return list(validate_box(corners, allows_point=True))

@@ -1,7 +1,9 @@
 """Find and read the columns of a video list that hold a bounding box around the person.
 
 A box is either four columns, or one column with four numbers in each cell. Its *order*, such as ``xyxy`` or ``xywh``,
-says what the four numbers mean. A box whose order or unit is unclear is refused, because without it every person in
+says what the four numbers mean. Two columns may instead give the centre of the face, as a box without size.
+
+A box whose order or unit is unclear is refused, because without it every person in
 a video would get the name in its first row. ``--column HEADING=label`` keeps the columns as plain metadata.
 """
 
@@ -32,6 +34,9 @@ _ORDERS = {
     "cxcywh": ("cx", "cy", "width", "height"),
 }
 """Maps the name of each order to the meanings of its four numbers."""
+_POINT_ORDER = "cxcy"
+_SIDES = _ORDERS | {_POINT_ORDER: ("cx", "cy")}
+"""The meanings of the numbers in each order, and of the two numbers of a point."""
 _ORDER_ALIASES = {name: name for name in _ORDERS} | {"ltrb": "xyxy", "ltwh": "xywh", "tlwh": "xywh", "tblr": "yyxx"}
 """Maps each way in which a heading can spell an order to its name in :data:`_ORDERS`."""
 BOX_MEANINGS = ("box", *(f"box_{name}" for name in (*_ORDERS, *_ORDERS["xyxy"], *_ORDERS["cxcywh"])))
@@ -78,17 +83,19 @@ class BoxColumns:
     """The columns that hold a box.
 
     Attributes:
-        headings: Four columns with one number each, or one column with four numbers.
-        order: A key of :data:`_ORDERS`, or "" if the order is unknown or each cell names its coordinates.
+        headings: Four columns with one number each, one column with four numbers, or the two columns of a point.
+        order: A key of :data:`_SIDES`, or "" if the order is unknown or each cell names its coordinates.
         size_headings: The columns with the width and the height of the frame in which the box was drawn, if any.
+        allows_point: Whether a box without width and height is valid.
     """
 
     headings: tuple[str, ...]
     order: str
     size_headings: tuple[str, ...] = ()
+    allows_point: bool = False
 
     def __str__(self) -> str:
-        order = f" ({', '.join(_ORDERS[self.order])})" if self.order else ""
+        order = f" ({', '.join(_SIDES[self.order])})" if self.order else ""
         return f"{', '.join(map(repr, self.headings))}{order}"
 
     def read_box(self, row: Row) -> Box | None:
@@ -99,7 +106,7 @@ class BoxColumns:
         """
         try:
             corners = self.read_corners(row)
-            return corners and validate_box(corners)
+            return corners and validate_box(corners, allows_point=self.allows_point)
         except ValueError as error:
             cell_texts = ", ".join(get_cell_text(row, heading) for heading in self.headings)
             raise BadCell(row.table.path, row.line, ", ".join(self.headings), cell_texts, str(error)) from None
@@ -127,6 +134,10 @@ class BoxColumns:
                 values = parse_box_numbers(" ".join(text_by_key[key] for key in key_sets[0].headings))
         else:
             values = parse_box_numbers(re.sub(r"(?<=\d)-(?=\d)", " ", texts[0]))  # as in 10-20-30-40
+        if order == _POINT_ORDER:
+            if len(values) != 2:
+                raise ValueError("is not a point of two numbers")
+            return values[0], values[1], values[0], values[1]
         if len(values) != 4 or not order:
             raise ValueError("is not a box of four numbers")
         if self.size_headings:
@@ -167,7 +178,7 @@ class BoxColumnFinder:
 
     Attributes:
         columns: The box columns, or None if no box is read.
-        note: A message for the user about a box that extends beyond its frame, or None.
+        note: A message for the user about a box that extends beyond its frame, or about an unused point, or None.
 
     Raises:
         UserError: If the meanings from ``--column`` do not describe one box in a known order, or if the order or
@@ -198,7 +209,7 @@ class BoxColumnFinder:
             self.columns = ordered_columns
             self.note = self._describe_overhang(ordered_columns)
         elif of_manifest and "box" in free_headings:
-            self.columns = BoxColumns(("box",), "xyxy")
+            self.columns = BoxColumns(("box",), "xyxy", allows_point=True)
         elif is_vox_metadata(preview.top) and "bbox" in free_headings:
             # In VoxCeleb's ``vox-metadata.csv``, the box is in pixels of a frame with the row's width and height.
             self.columns = BoxColumns(("bbox",), "xyxy", ("width", "height"))
@@ -209,6 +220,8 @@ class BoxColumnFinder:
         ]:
             self.columns = self._require_clear(path, candidates)
             self.note = self._describe_overhang(self.columns)
+        elif point := _find_point_columns(free_headings):
+            self.note = f"if {point} give the centre of the face to track, add {_format_box_options(point)}"
 
     def _is_picture_crop(self, columns: BoxColumns, headings: Sequence[str]) -> bool:
         """Return whether this is Open-Sora-Plan's ``crop``, which removes subtitles and borders but selects nobody."""
@@ -381,11 +394,20 @@ def _find_four_column_boxes(headings: Sequence[str]) -> Iterator[BoxColumns]:
                         yield BoxColumns(box_headings, order)
 
 
+def _find_point_columns(headings: Sequence[str]) -> BoxColumns | None:
+    """Return two columns that may hold a point, such as ``x`` and ``y`` or ``face_cx`` and ``face_cy``, or None."""
+    heading_by_name = {plain(heading).removeprefix("face"): heading for heading in headings}
+    for x_name, y_name in (*_CENTRE_NAMES, ("x", "y")):
+        if x_name in heading_by_name and y_name in heading_by_name:
+            return BoxColumns((heading_by_name[x_name], heading_by_name[y_name]), _POINT_ORDER)
+    return None
+
+
 def _build_explicit_columns(box_meanings: Mapping[str, str]) -> BoxColumns:
     """Return the box columns that a mapping of headings to ``--column`` meanings describes.
 
     Raises:
-        UserError: If the meanings are neither one whole box nor the four coordinates of one.
+        UserError: If the meanings are neither one whole box, nor the four coordinates of one, nor a centre.
     """
     heading_by_part = {meaning.removeprefix("box").lstrip("_"): heading for heading, meaning in box_meanings.items()}
     if len(box_meanings) == 1 and (order := next(iter(heading_by_part))) in ("", *_ORDERS):
@@ -394,13 +416,13 @@ def _build_explicit_columns(box_meanings: Mapping[str, str]) -> BoxColumns:
             (heading_by_part[order],),
             order or _ORDER_ALIASES.get(heading_match[1] or heading_match[2] if heading_match else "", ""),
         )
-    for order, sides in _ORDERS.items():
-        if len(box_meanings) == 4 and heading_by_part.keys() == set(sides):
-            return BoxColumns(tuple(heading_by_part[side] for side in sides), order)
+    for order, sides in _SIDES.items():
+        if len(box_meanings) == len(sides) and heading_by_part.keys() == set(sides):
+            return BoxColumns(tuple(heading_by_part[side] for side in sides), order, allows_point=order == _POINT_ORDER)
     raise UserError(
         f"{' '.join(format_column_option(*option) for option in box_meanings.items())}: these options do not describe "
         "one box; declare one column as box_xyxy or box_xywh, or four as box_left, box_top, and box_right, "
-        "box_bottom or box_width, box_height"
+        "box_bottom or box_width, box_height, or two as box_cx and box_cy"
     )
 
 
@@ -408,5 +430,5 @@ def _format_box_options(columns: BoxColumns) -> str:
     """Return the ``--column`` options that would select these columns as the box. An unknown order is shown as ``xyxy``."""
     if len(columns.headings) == 1:
         return format_column_option(columns.headings[0], f"box_{columns.order or 'xyxy'}")
-    sides = zip(columns.headings, _ORDERS[columns.order], strict=True)
+    sides = zip(columns.headings, _SIDES[columns.order], strict=True)
     return " ".join(format_column_option(heading, f"box_{side}") for heading, side in sides)

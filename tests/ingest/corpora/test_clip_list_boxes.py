@@ -4,12 +4,14 @@ import json
 import re
 import shutil
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pandas as pd
 import pytest
 
 from faceloom.curation.additions import additions
+from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.manifest.entries import LeftOut, Notice
@@ -18,6 +20,7 @@ from faceloom.errors import UserError
 from faceloom.ingest.corpora.table import LIST
 from faceloom.ingest.corpora.video_list import entries
 from faceloom.ingest.manifest_builder import ingest
+from faceloom.landmarks.landmarker import Box
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
@@ -194,3 +197,16 @@ def test_a_dataset_that_took_boxes_for_labels_grows_only_by_what_it_lacks(tmp_pa
         (20, RIGHT),
         (30, RIGHT),
     ]
+
+
+def test_the_centre_of_a_face_selects_it(table, tmp_path):
+    columns = ["x=box_cx", "y=box_cy"]
+    assert "--column x=box_cx --column y=box_cy" in read(table, "x,y", "0.3,0.4")[2]
+    boxes, reasons, _ = read(table, "x,y", "0.3,0.4", "480,90", "0.9,0.9", "0,0", columns=columns)
+    assert boxes == [(0.3, 0.4, 0.3, 0.4), (480, 90, 480, 90), (0.9, 0.9, 0.9, 0.9)]
+    assert len(reasons) == 1
+
+    ingest(LIST, table, manifest := tmp_path / "m.parquet", columns=columns)
+    tracks = [{0: SimpleNamespace(box=box)} for box in (Box(100, 60, 260, 260), Box(450, 60, 510, 130))]
+    selected = [select_track_in_box(tracks, clip.box, (640, 360)) for clip in clips_of(manifest)]
+    assert selected == [tracks[:1], tracks[1:], []]
