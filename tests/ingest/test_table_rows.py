@@ -182,6 +182,16 @@ def test_a_table_whose_datasets_never_fit_is_refused_until_the_column_is_renamed
     assert read_captions(root, f"origin,video,{{}}\n{rows.splitlines()[0]}")[0] == "a--"
 
 
+@pytest.mark.parametrize(
+    ("heading", "word", "fitting_word"), [("speaker", "zoe", "anna"), ("folder", "february", "set")]
+)
+def test_a_person_or_a_folder_fits_or_it_does_not(make, heading, word, fitting_word):
+    root = make("named")
+    with pytest.raises(UserError, match=f"rename the column '{heading}'"):
+        read_captions(root, f"video,{heading},{{}}\na.mp4,{word},a\nb.mp4,,b")
+    assert read_captions(root, f"video,{heading},{{}}\na.mp4,{fitting_word},a\nb.mp4,{word},b")[0] == "a-"
+
+
 def write_two_folders(tmp_path, here, there, separator, *, has_namesake=False):
     """Write a dataset of two videos in ``here``, and return it with a table that has the second one in ``there``.
 
@@ -198,7 +208,6 @@ def write_two_folders(tmp_path, here, there, separator, *, has_namesake=False):
     ("here", "there"),
     [
         ("/mnt/disk1", "/mnt/disk2"),
-        ("/mnt/disk1/videos", "/mnt/disk2/old"),
         ("/home/user1", "/home/user2"),
         ("/Users/anna/videos", "/Users/bob/videos"),
         ("/lab/node01/videos", "/lab/node02/videos"),
@@ -210,6 +219,13 @@ def test_a_file_that_has_moved_between_disks_machines_or_homes_keeps_its_row(tmp
     captions, notes = read_captions(*write_two_folders(tmp_path, here, there, separator))
     assert captions == "ab"
     assert f"line 3 has {there!r}, and was matched to" in notes
+
+
+@pytest.mark.parametrize(("separator", "expected"), [("/", "ab"), (",", "a-")])
+def test_an_unknown_folder_excludes_a_video_in_a_column_but_not_in_a_path(tmp_path, separator, expected):
+    captions, notes = read_captions(*write_two_folders(tmp_path, "/mnt/disk1/videos", "/mnt/disk2/old", separator))
+    assert captions == expected
+    assert "'/mnt/disk2/old'" in notes
 
 
 @pytest.mark.parametrize("separator", ["/", ","])
@@ -250,7 +266,8 @@ def test_a_column_of_splits_called_dataset_is_not_dropped(make):
     [
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,0,4,b", "line 2; remove one of them"),
         ("long", "video,start_frame,{}\nlong,0,a\nlong,99,b", "'start_frame' is not used to distinguish rows"),
-        ("january", "folder,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'folder' is not used to distinguish rows"),
+        ("january", "speaker,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'speaker' is not used to distinguish rows"),
+        ("january", "folder,video,{}\nx,001.mp4,a\ny,001.mp4,b", "no row's folder fits"),
         ("long", "video,start,end,{}\nlong,0,100,a", "line 2: the row reaches 100 s, .*start_frame and end_frame"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,5,4,b", "line 3, column end: '4' is before"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,4,late,b", "line 3, column end: 'late' is not a number"),

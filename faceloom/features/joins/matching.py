@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from faceloom.features.joins.context import ContextColumns
 from faceloom.features.joins.spans import SPAN_COLUMNS, LedgerSpans, Spans, find_overlaps, read_ledger_spans
 from faceloom.host.messages.plural import pluralize
-from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
+from faceloom.ingest.joins.entries import GroupCell, GroupKind, UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.labels import fold_label
 from faceloom.ingest.joins.lookup import EntryMatch, LedgerLookup, MatchLevel
 from faceloom.tables.tables import BadCell
@@ -62,13 +62,13 @@ class RowMatches:
         entry_of: For each ledger row, the index of the entry that applies to it, or -1.
         missed: The entries that matched nothing or were ambiguous, sorted by line.
         notes: Further messages for the user.
-        has_fitting_dataset: Whether any entry that states a dataset has matched a video.
+        fitting_kinds: The kinds of group that are stated by an entry that has matched a video.
     """
 
     entry_of: Ints
     missed: list[UnmatchedRow]
     notes: list[str]
-    has_fitting_dataset: bool
+    fitting_kinds: frozenset[GroupKind]
 
 
 def list_ledger_columns(entries: Sequence[UserTableRow], *, has_retrimmed_rows: bool = False) -> list[str]:
@@ -157,10 +157,9 @@ class RowMatcher:
         entry_of, notes = self._apply_precedence(entry_by_level, excerpt_entry)
         notes += self._describe_excerpts(entry_by_excerpt, excerpt_entry, is_grazed & (entry_of < 0))
         notes += self._describe_unused_columns()
-        has_fitting_dataset = any(
-            cell.kind == "dataset" for index in self._video_matches for cell in self._entries[index].context.groups
-        )
-        return RowMatches(entry_of, sorted(unmatched_rows, key=lambda row: row.line), notes, has_fitting_dataset)
+        matched_entries = [self._entries[index] for index in self._video_matches]
+        fitting_kinds = frozenset(cell.kind for entry in matched_entries for cell in entry.context.groups)
+        return RowMatches(entry_of, sorted(unmatched_rows, key=lambda row: row.line), notes, fitting_kinds)
 
     @cached_property
     def _spans(self) -> LedgerSpans:
@@ -462,13 +461,14 @@ def _advise_on_conflict(unused_headings: Sequence[str]) -> str:
 
 
 def refuse_foreign_datasets(path: Path, matches: RowMatches) -> None:
-    """Raise :class:`BadCell` if a table has the names of the ledger's videos, but only ever with other datasets.
+    """Raise :class:`BadCell` if a table has the names of the ledger's videos, but only with datasets, folders or
+    people that never fit.
 
-    Such a table may be about other footage, or may have its own word for this dataset, and nothing shows which.
+    Such a table may be about other footage, or may have its own words for this one, and nothing shows which.
     """
-    miss = next((row for row in matches.missed if row.excluded_by == "dataset"), None)
-    if miss and not matches.has_fitting_dataset:
-        raise BadCell(path, miss.line, miss.heading, miss.name, f"{miss.hint} (no row's dataset fits)")
+    for miss in matches.missed:
+        if miss.is_excluded_by_column and miss.excluded_by not in matches.fitting_kinds:
+            raise BadCell(path, miss.line, miss.heading, miss.name, f"{miss.hint} (no row's {miss.excluded_by} fits)")
 
 
 def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:

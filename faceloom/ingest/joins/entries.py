@@ -50,6 +50,7 @@ class UnmatchedRow(NamedTuple):
         hint: A clause that says what the name nearly matches and what the user should do, or an empty string.
         excluded_by: If a video has the name, the kind of group in which the row differs from it.
         is_near_miss: The row may well mean a video of the dataset, so it must not be skipped as unknown.
+        is_excluded_by_column: That group is stated in a column of its own, and not by the folders of the name.
     """
 
     line: int
@@ -59,3 +60,4 @@ class UnmatchedRow(NamedTuple):
     is_ambiguous: bool = False
     excluded_by: GroupKind | None = None
     is_near_miss: bool = False
+    is_excluded_by_column: bool = False

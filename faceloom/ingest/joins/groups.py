@@ -1,8 +1,8 @@
 """Decide whether a video is in the dataset, the folder or with the person that a row of a user's table states.
 
-A dataset fits a video or it does not. But tables have their own words for people, and a path may be that of another
-machine. So a folder or a person that does not fit a video *excludes* it only if there is evidence that the table and
-the dataset use the same words:
+A dataset, a folder and a named person fit a video or they do not. If the ledger names nobody for a video, a person can
+only be compared with its folders, which need not be named after people. Such a person *excludes* the video only if
+there is evidence that they are:
 
 - the word fits another video, or
 - another word of the same column fits this video, or
@@ -11,8 +11,8 @@ the dataset use the same words:
 Otherwise the word is *unconfirmed*: the video stays a candidate, and the user is told.
 
 *Storage folders* (disks, machines and users' homes) change when files are moved. So one that does not fit is only
-unconfirmed, despite such evidence. The exception is a storage folder that may be needed to tell corpora or files apart,
-as when each of two disks has a ``001.mp4``.
+unconfirmed. The exception is a storage folder that may be needed to tell corpora or files apart, as when each of two
+disks has a ``001.mp4``.
 
 A label is the name of a group after :func:`fold_label`.
 """
@@ -48,8 +48,10 @@ class Candidates:
     videos: list[int]
     by_label: dict[str, dict[str | None, "Candidates"]] = field(default_factory=dict)
     """For each heading, the videos that each of its labels fits. Those that none fits are under None."""
-    by_shape: dict[tuple[GroupKind, str], "Candidates"] = field(default_factory=dict)
-    """For each kind of group and result of :func:`_mask_digits`, the videos that have no label of that shape."""
+    by_shape: dict[str, "Candidates"] = field(default_factory=dict)
+    """For each result of :func:`_mask_digits`, the videos that have no label of that shape."""
+    unnamed: "Candidates | None" = None
+    """The videos for which the ledger names nobody, once they have been looked for."""
 
 
 class GroupFilter:
@@ -89,11 +91,11 @@ class GroupFilter:
             return candidates, bool(labels)
         if cell.kind == "dataset" and labels:
             return self._divide(candidates, cell).get(labels[0], Candidates([])), True
+        if cell.kind == "person" and labels:
+            return self._filter_by_person(candidates, cell, labels[0], trusts_folders=trusts_folders)
 
         # A cell may hold several folders. Go from the innermost outwards, and keep the candidates that each label fits.
-        # If an outer folder of an absolute path fits none, stop, because the rest may be those of another machine. Any
-        # other label that fits none excludes candidates only by the three kinds of evidence in the module's docstring.
-        # ``None not in by_label`` is the second kind: another label of the column fits each candidate.
+        # If an outer folder of an absolute path fits none, stop, because the rest may be those of another machine.
         deciding_labels = self._list_deciding_labels_cached(cell)
         for position, label in enumerate(reversed(deciding_labels)):
             by_label = self._divide(candidates, cell)
@@ -102,16 +104,27 @@ class GroupFilter:
                 is_confirmed = True
             elif position and ABSOLUTE_PATH_PATTERN.match(normalise_source_path(cell.text)):
                 break
-            elif not trusts_folders and not (cell.kind == "person" and self._have_people(candidates)):
-                continue
-            elif label in self._known_labels[cell.kind] or None not in by_label:
+            elif trusts_folders:
                 return Candidates([]), False
-            else:
-                candidates = self._drop_siblings(by_label[None], cell.kind, label)
 
         # A cell whose innermost folder was skipped as a storage folder, like node02 in /lab/node02, stays unconfirmed
         # even if its outer folders fit.
         return candidates, is_confirmed and labels[-1] in deciding_labels
+
+    def _filter_by_person(
+        self, candidates: Candidates, cell: GroupCell, label: str, *, trusts_folders: bool
+    ) -> tuple[Candidates, bool]:
+        """Return the candidates that a person's label does not exclude, and whether it is confirmed for them."""
+        by_label = self._divide(candidates, cell)
+        if label in by_label:
+            return by_label[label], True
+        if not trusts_folders:
+            return self._drop_named(candidates), False
+
+        # These are the three kinds of evidence in the module's docstring.
+        if label in self._person_labels or None not in by_label:
+            return Candidates([]), False
+        return self._drop_siblings(self._drop_named(by_label[None]), label), False
 
     def _list_deciding_labels(self, cell: GroupCell) -> list[str]:
         """Return the labels of a cell, without the storage folders that must not exclude a video."""
@@ -134,26 +147,27 @@ class GroupFilter:
             candidates.by_label[cell.heading] = {label: Candidates(videos) for label, videos in videos_by_label.items()}
         return candidates.by_label[cell.heading]
 
-    def _drop_siblings(self, candidates: Candidates, kind: GroupKind, label: str) -> Candidates:
-        """Return the candidates without those whose dataset, key folder or person differs from a label only in digits."""
+    def _drop_named(self, candidates: Candidates) -> Candidates:
+        """Return the candidates without those for which the ledger names a person."""
+        if candidates.unnamed is None:
+            candidates.unnamed = Candidates(
+                [video for video in candidates.videos if video not in self._people_by_video]
+            )
+        return candidates.unnamed
+
+    def _drop_siblings(self, candidates: Candidates, label: str) -> Candidates:
+        """Return the candidates without those whose dataset or key folder differs from a person's label only in digits."""
         shape = _mask_digits(label)
         if shape in (label, "#"):  # Without digits there is no sibling, and a bare number may count anything.
             return candidates
-        if (kind, shape) not in candidates.by_shape:
+        if shape not in candidates.by_shape:
             videos = [
                 video
                 for video in candidates.videos
-                if shape not in map(_mask_digits, self._list_near_labels(video, kind))
+                if shape not in map(_mask_digits, _list_place_labels(self._index.get_place(video), "person"))
             ]
-            candidates.by_shape[kind, shape] = Candidates(videos)
-        return candidates.by_shape[kind, shape]
-
-    def _list_near_labels(self, video: int, kind: GroupKind) -> set[str]:
-        """Return the labels of a video's people, if it has any and they are asked for, or else of its dataset and key."""
-        if kind == "person" and video in self._people_by_video:
-            return self._people_by_video[video]
-        # With the kind "person", the folders of the video's path are left out.
-        return _list_place_labels(self._index.get_place(video), "person")
+            candidates.by_shape[shape] = Candidates(videos)
+        return candidates.by_shape[shape]
 
     def _list_video_labels(self, video: int, kind: GroupKind) -> set[str]:
         """Return the labels by which a column of this kind may describe a video."""
@@ -166,10 +180,6 @@ class GroupFilter:
         if kind == "person" and video in self._people_by_video:
             return (labels - self._people) | self._people_by_video[video]
         return labels
-
-    def _have_people(self, candidates: Candidates) -> bool:
-        """Return whether the ledger names a person for each of the candidates."""
-        return bool(self._people_by_video) and all(video in self._people_by_video for video in candidates.videos)
 
     @cached_property
     def _stated_labels(self) -> dict[str, set[str]]:
@@ -195,13 +205,10 @@ class GroupFilter:
         return set[str]().union(*self._people_by_video.values())
 
     @cached_property
-    def _known_labels(self) -> dict[GroupKind, set[str]]:
-        """For folders and for people, the labels that fit any video."""
-        near_labels = _collect_labels(
-            folder for place in self._index.places for folder in (place.dataset, place.key_folder)
-        )
-        all_labels = near_labels | self._datasets | _collect_labels(place.path_folder for place in self._index.places)
-        return {"folder": all_labels, "person": near_labels | self._people}
+    def _person_labels(self) -> set[str]:
+        """The labels by which a column of people may describe any video."""
+        folders = (folder for place in self._index.places for folder in (place.dataset, place.key_folder))
+        return _collect_labels(folders) | self._people
 
 
 def _collect_labels(folders: Iterable[str]) -> set[str]:

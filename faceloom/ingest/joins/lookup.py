@@ -244,7 +244,15 @@ class LedgerLookup:
         path = expand_name(self._normalised[name], self._table_folder)
         doubt, is_near_miss = finder.judge_exclusion(path, heading, *excluded) if excluded else finder.judge_name(path)
         excluded_by = excluded[1].kind if excluded else None
-        return UnmatchedRow(entry.line, heading, name, doubt, excluded_by=excluded_by, is_near_miss=is_near_miss)
+        return UnmatchedRow(
+            entry.line,
+            heading,
+            name,
+            doubt,
+            excluded_by=excluded_by,
+            is_near_miss=is_near_miss,
+            is_excluded_by_column=excluded is not None and excluded[1].heading != heading,
+        )
 
     def _choose_heading(self, entry: UserTableRow) -> tuple[str, bool]:
         """Return the heading of the name that decides what an entry means, and whether that is exactly a source key."""
