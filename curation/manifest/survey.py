@@ -118,6 +118,8 @@ class ListingCache:
         """The content checksums of the few sources that were read, by ``(video path, audio path)``. None means
         unreadable.
         """
+        self.stored_datasets = [] if dataset is None else [dataset]
+        """The datasets in which the listed videos may have ids already."""
         self.wants_absent = dataset is not None
         """Whether :attr:`absent` is collected."""
         self.absent: list[pa.RecordBatch] = []

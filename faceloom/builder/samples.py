@@ -129,10 +129,9 @@ def _list_segments(footage: Path, config: CurationConfig) -> list[Clip]:
         listing_cache.captions = config.beside.metadata
         manifest_path = transfers.scratch.file(".parquet")
         _print_to_stderr(list_footage(footage, manifest_path, listing=config.listing))
-        # This adds the licences of downloaded videos to the manifest file.
-        SidecarFiles(
-            footage, manifest_path, config.beside, is_manifest=is_given_manifest(footage, ()), listing=config.listing
-        )
+        # This adds the licences of downloaded videos to the manifest file. Their caption files are not needed.
+        beside = config.beside.model_copy(update={"captions": False})
+        SidecarFiles(footage, manifest_path, beside, is_manifest=is_given_manifest(footage, ()), listing=config.listing)
         manifest = open_manifest(manifest_path)
 
         # There is no dataset, so there is no limit on the entries, no stored duration and no takedown.

@@ -212,6 +212,7 @@ class BuildSetup:
         with use_listing_cache() as listing_cache:
             # This setting says how the captions in a list of videos are recognised.
             listing_cache.captions = self.config.beside.metadata
+            listing_cache.stored_datasets = [request.dataset, *self.reused_datasets]
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=lists_photos)
 
     def _list_footage(self, manifest: Path) -> None:

@@ -6,11 +6,12 @@ A *source key* is the path by which a dataset identifies a source video.
 import re
 import unicodedata
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, islice
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS
+from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS, NotOneTable
 from faceloom.tables.parallel_columns import find_parallel_columns, list_videos, split_videos
 from faceloom.tables.tables import NoHeader, Row, Table
 from faceloom.text.captions import CAPTION_HEADINGS, choose_headings, rank_headings
@@ -103,6 +104,25 @@ class CaptionTable:
         Iterating raises :class:`faceloom.tables.tables.BadCell` if such a cell cannot be read.
         """
         return list_names(row, self.files)
+
+
+def may_have_caption_column(path: Path) -> bool:
+    """Return whether a table's header announces captions, or cannot be read. Its rows are not examined."""
+    columns = {"source": _FILE_HEADINGS, "caption": CAPTION_HEADINGS}
+    try:
+        # A header is recognised by either column.
+        for required in columns:
+            with suppress(NoHeader, NotOneTable):
+                return has_caption_heading(Table(path, columns, [required], "--table", by_heading=True).other_headings)
+    except UserError, OSError:
+        return True
+    return False
+
+
+def has_caption_heading(headings: Sequence[str]) -> bool:
+    """Return whether one of a table's headings denotes captions. A ``description`` beside a ``title`` does not."""
+    has_title = "title" in map(plain, headings)
+    return any(not (has_title and plain(heading) == "description") for heading in rank_headings(headings))
 
 
 def choose_name_headings(headings: Sequence[str], name_headings: Sequence[str] = NAME_HEADINGS) -> list[str]:

@@ -34,6 +34,10 @@ NumberedRows = Iterable[tuple[int, dict[str, Any]]]
 """Rows, each preceded by its line number or, in a JSON document, by its position from 1."""
 
 
+class NotOneTable(UserError):
+    """A valid JSON document holds no table, or several."""
+
+
 class OutOfMemory(UserError):
     """Memory ran out while loading a JSON document. It may be readable on another machine, or at another time."""
 
@@ -85,7 +89,7 @@ def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Ca
         else _find_rows_in_object(document, score_headings, path)
     )
     if not rows:
-        raise UserError(f"{path} is not an array of objects only; {_JSON_LINES_ADVICE}")
+        raise NotOneTable(f"{path} is not an array of objects only; {_JSON_LINES_ADVICE}")
     return partial(enumerate, rows, 1)
 
 
@@ -125,7 +129,7 @@ def _find_rows_in_object(
         return [{"video": name, "caption": cell} for name, cell in document.items()]
     if len(tables) > 1:
         key_list = " and ".join(map(repr, islice(tables, 3)))
-        raise UserError(f"{path} has tables under {key_list}; merge them, or save each in a separate file")
+        raise NotOneTable(f"{path} has tables under {key_list}; merge them, or save each in a separate file")
 
     # Take the only table, or else the document's values if they are objects, or else the document as one row.
     return next(iter(tables.values()), None) or _list_member_objects(document) or [document]

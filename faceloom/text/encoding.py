@@ -6,6 +6,7 @@ Legacy code pages are refused. A file does not say which one it uses, and a wron
 import json
 import re
 
+NOT_UNICODE_REASON = "it is not Unicode text, or it is damaged; save it as UTF-8"
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x06]")
 """Matches characters that occur in binary data and in UTF-16 that was read as UTF-8, but not in text."""
 
@@ -14,7 +15,7 @@ class NotUnicode(ValueError):
     """A file is not valid Unicode text. ``line`` is the first line that shows it, counted from 1."""
 
     def __init__(self, line: int) -> None:
-        super().__init__("it is not Unicode text, or it is damaged; save it as UTF-8")
+        super().__init__(NOT_UNICODE_REASON)
         self.line = line
 
 

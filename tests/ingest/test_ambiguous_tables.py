@@ -72,9 +72,8 @@ def test_every_command_names_the_line_and_the_cause_and_stores_nothing(folder, r
     assert not read_captions(dataset, 0)
 
     project = Published(folder.parent, folder)
-    captions, report = project.read({})
-    assert captions == [None] * 3
-    assert f"not used: metadata.csv: line {line}" in report
+    with pytest.raises(UserError, match=f"metadata.csv cannot be used: line {line}"):
+        project.read({})
     with pytest.raises(UserError, match=cause):
         project.read({}, "metadata.csv")
 

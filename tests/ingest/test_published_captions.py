@@ -125,7 +125,8 @@ def test_in_a_bucket(tmp_path):
         ({"l.csv": "video,text\na.mp4,x\nother/b.mp4,y"}, ["x", None], "1 row whose file name matches no video"),
         ({"l.csv": "video,text\na.mp4,x\nb.mp4,y", "b.txt": "z"}, ["x", "z"], "videos that have a text file"),
         ({"l.csv": "video,text\na.mp4,x", "metadata.csv": "video,text\na.mp4,y"}, ["y", None], "l.csv: its captions"),
-        ({"x/c.mp4": "c", "x/metadata.csv": "video,text\na.mp4,x"}, [None] * 3, "not used: x/metadata.csv"),
+        ({"x/c.mp4": "c", "x/l.csv": "video,text\na.mp4,x"}, [None] * 3, "not used: x/l.csv"),
+        ({"x/metadata.csv": "video,text\na.mp4,x"}, [None, None], "not used: x/metadata.csv"),
         (
             {"a.json": '{"text": "Hello.", "segments": [], "language": "en"}'},
             [None, None],
@@ -220,15 +221,15 @@ def test_a_given_table_captions_only_the_source_that_it_means(tmp_path, name, ta
 
 @pytest.mark.parametrize("text", ["x", "x\n\n", "x\ny\nz"])
 def test_unequal_lines_are_refused(here, text):
-    with pytest.raises(UserError, match=r"videos.txt and prompt.txt have 2 and [13] lines"):
+    with pytest.raises(UserError, match=r"videos.txt .* and prompt.txt have 2 and [13] lines"):
         here.read(LINES | {"prompt.txt": text})
 
 
 def test_captions_follow_their_table_unless_it_is_damaged(here):
     here.read(FLAT | {"metadata.csv": CSV("file_name,text", *FLAT)})
-    texts, told = here.read({"metadata.csv": 'file_name,text\na.mp4,"x'})
-    assert texts == [A, B]
-    assert "not used: metadata.csv: line 2: a quote" in told
+    with pytest.raises(UserError, match=r"metadata.csv cannot be used: line 2: a quote"):
+        here.read({"metadata.csv": 'file_name,text\na.mp4,"x'})
+    assert [*here.captions.values()] == [A, B]
     assert here.read({"metadata.csv": "file_name,text\na.mp4,x"})[0] == ["x", None]
 
 

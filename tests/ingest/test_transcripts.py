@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from faceloom.errors import UserError
 from tests.ingest.sidecar_projects import NEW, Published
 
 LINES = "The council voted on Tuesday to close the old bridge.", "Repairs will start in May and last a year."
@@ -81,12 +82,16 @@ def test_a_cached_answer_follows_the_subtitles(here):
 
 
 def test_a_file_in_a_code_page_is_named(here):
-    captions, report = here.read({"a.txt": "Η κοπέλα μιλάει στην κάμερα".encode("cp1253")})
-    assert captions == [None]
-    assert "not used: a.txt: it is not Unicode text, or it is damaged; save it as UTF-8" in report
+    with pytest.raises(UserError, match=r"a.txt cannot be used: it is not Unicode text.*; save it as UTF-8"):
+        here.read({"a.txt": "Η κοπέλα μιλάει στην κάμερα".encode("cp1253")})
 
 
 def test_a_list_of_prompts_in_a_code_page_is_named(here):
-    captions, report = here.read({"videos.txt": "a.mp4", "prompts.txt": "Η κοπέλα μιλάει".encode("cp1253")})
-    assert captions == [None]
-    assert "prompts.txt, line 1: it is not Unicode text" in report
+    with pytest.raises(UserError, match=r"prompts.txt, line 1: it is not Unicode text"):
+        here.read({"videos.txt": "a.mp4", "prompts.txt": "Η κοπέλα μιλάει".encode("cp1253")})
+
+
+def test_a_file_that_was_not_checked_at_first_stops_the_build_later(here, monkeypatch):
+    monkeypatch.setattr("faceloom.builder.steps.sidecars._MAX_PLANNED_READS", 0)
+    with pytest.raises(UserError, match=r"a.txt cannot be used"):
+        here.read({"a.txt": "café".encode("cp1252")})

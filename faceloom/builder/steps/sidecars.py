@@ -11,7 +11,7 @@ An *auxiliary* video is a mask, a pose rendering or the like.
 
 import json
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import filterfalse
 from pathlib import Path
@@ -24,6 +24,7 @@ import pyarrow.parquet as pq
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.listing_config import PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.sidecar_config import BesideConfig
+from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.changes.tables import take_rows
 from faceloom.ingest.sidecars.captions import (
@@ -38,7 +39,13 @@ from faceloom.ingest.sidecars.captions import (
     unpack_answer,
 )
 from faceloom.ingest.sidecars.downloads import add_download_info, read_download_info
-from faceloom.ingest.sidecars.folders import CAPTION, INFO_JSON_SUFFIX, SUBTITLE_SUFFIXES, FootageFolders
+from faceloom.ingest.sidecars.folders import (
+    CAPTION,
+    INFO_JSON_SUFFIX,
+    SUBTITLE_SUFFIXES,
+    FootageFolders,
+    read_small_file,
+)
 from faceloom.ingest.sidecars.keys import KeyedCaptionFinder, is_auxiliary_video
 from faceloom.ingest.sidecars.metadata import MetadataCaptions
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
@@ -50,6 +57,7 @@ from faceloom.shards.format.photos import is_photo
 from faceloom.shards.side_tables.captions import Caption
 from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.text.captions import choose_headings
+from faceloom.text.encoding import NOT_UNICODE_REASON, NotUnicode, decode_text
 
 _DISABLED_REASON = (
     "this build does not read such files (it was begun with {}=false); build into a new --out, with --reuse"
@@ -66,7 +74,8 @@ _AUXILIARY_VIDEO_NOTE = (
 _SHARED_CAPTION_NOTE = "every video with the same base name gets this caption; check that it describes each of them"
 _BATCH_ROWS = 8192
 _MAX_PLANNED_READS = 1000
-"""How many caption files a plan reads to see whether they can be used. Reading all of a large corpus would be slow."""
+"""How many caption files are checked before the videos are processed. Reading all of a large corpus would be slow."""
+_MAX_CHECKED_BYTES = 1 << 20
 
 
 class SidecarFiles:
@@ -83,8 +92,8 @@ class SidecarFiles:
         join: Connects to the build's cluster if that is running, so that it can read many files.
 
     Raises:
-        UserError: If the manifest cannot be read, or if the lines of a ``videos.txt`` that names listed videos do not
-            pair up with those of its captions.
+        UserError: If the manifest cannot be read, if a table such as ``metadata.csv`` has captions that cannot be
+            used, or if one of the first local caption files is not Unicode.
     """
 
     def __init__(
@@ -138,6 +147,8 @@ class SidecarFiles:
         keyed_finder = KeyedCaptionFinder(self._folders)
         tables = MetadataCaptions(self._folders, self._unused, self._iter_video_paths, footage_path, metadata_refusal)
         auxiliary_videos: list[str] = []
+        self._outranked_paths: set[str] = set()
+        """The caption files of the videos that have a caption in the manifest, which takes precedence."""
 
         def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None, str]:
             """Choose a video's caption file, and record which of its sidecars are used or refused.
@@ -216,6 +227,8 @@ class SidecarFiles:
                     )
             if table and table != best_path:
                 self._unused.add_note(table, _OUTRANKED_TABLE_NOTE)
+            if best_path and is_labelled:
+                self._outranked_paths.add(best_path)
             if not (best_path or is_labelled) and is_auxiliary_video(video.removeprefix(self._folders.root or "")):
                 auxiliary_videos.append(video)
 
@@ -226,6 +239,10 @@ class SidecarFiles:
 
         self._captions = files = self._list_caption_files(find_caption)
         """The caption file of each source, in :data:`CAPTION_FILES_SCHEMA`."""
+        # Remote files cost a request each, so they are checked only when :meth:`apply` reads them anyway.
+        first_paths = files["path"].filter(files["text"].is_null()).drop_null()[:_MAX_PLANNED_READS].to_pylist()
+        self._refuse_undecodable(path for path in first_paths if "://" not in path and _is_undecodable(path))
+
         # These notes matter only if some video has a caption file.
         if not metadata_refusal and files["path"].null_count < len(files):
             for note, paths in ((_AUXILIARY_VIDEO_NOTE, auxiliary_videos), (_SHARED_CAPTION_NOTE, keyed_finder.shared)):
@@ -237,6 +254,14 @@ class SidecarFiles:
             self._captions = files.filter(pc.or_(files["path"].is_valid(), files["photo"]))
         if is_manifest:
             self._note_unused_caption_label(footage_path)
+
+    def _refuse_undecodable(self, paths: Iterable[str]) -> None:
+        """Raise :class:`UserError` if a video depends on one of these caption files, which are not Unicode."""
+        if needed_paths := [path for path in dict.fromkeys(paths) if path not in self._outranked_paths]:
+            raise UserError(
+                f"the caption in {self._unused.format_first_paths(needed_paths)} cannot be used: {NOT_UNICODE_REASON}, "
+                "or move the file away if it is not a caption"
+            )
 
     def _describe_subtitles(self, paths: list[str]) -> str:
         """Return the argument ``subtitles`` of :func:`read_caption`, with paths that other nodes can resolve too."""
@@ -293,6 +318,9 @@ class SidecarFiles:
         """Store the caches of what was listed and read, and update the captions of a complete dataset to match the files.
 
         Without ``beside.captions``, the captions stay as they are.
+
+        Raises:
+            UserError: If a caption file is not Unicode.
         """
         # These are the results of opening files during the listing, such as the members of archives.
         self._folders.survey.answers.store()
@@ -301,6 +329,7 @@ class SidecarFiles:
         if not self._config.captions:
             return
         result = sync_sidecar_captions(dataset, self._captions, self._unused, self._texts)
+        self._refuse_undecodable(path for path, reason in result.refused.items() if reason == NOT_UNICODE_REASON)
         self.photo_captions = result.of_photos
         if result.from_files:
             samples_text = pluralize(result.samples, "sample", grouped=True)
@@ -388,6 +417,16 @@ class SidecarFiles:
             self._download_cache.store(
                 np.isin(self._download_sources, np.concatenate([self._download_sources[:0], *sources]))
             )
+
+
+def _is_undecodable(path: str) -> bool:
+    """Return whether a small, readable file is not Unicode text."""
+    try:
+        with suppress(OSError):
+            decode_text(read_small_file(path, _MAX_CHECKED_BYTES) or b"")
+    except NotUnicode:
+        return True
+    return False
 
 
 def _lacks_caption(path: str) -> bool:

@@ -19,7 +19,7 @@ captions, and collects what a build must know about unusable rows.
 import json
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -32,6 +32,7 @@ from faceloom.errors import UserError
 from faceloom.ingest.lists.audio import find_audio_column, read_audio_path
 from faceloom.ingest.lists.captions import CaptionColumns
 from faceloom.ingest.lists.columns import ColumnLayout, header_names, parse_column_options
+from faceloom.ingest.lists.migrations import has_named_datasets
 from faceloom.ingest.lists.multi_clip_rows import find_span_lists
 from faceloom.ingest.lists.sample import ColumnPreview, flatten_row
 from faceloom.ingest.lists.spans import RowSpanReader
@@ -41,6 +42,7 @@ from faceloom.tables.cell_values import is_missing, truth
 from faceloom.tables.delimited import is_text
 from faceloom.tables.parallel_columns import split_row
 from faceloom.tables.tables import BadCell, NoHeader, Row, Table, download_if_remote
+from faceloom.text.cells import plain
 
 _UNIT_NAMES = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
 """How the notice about the columns spells out each unit of time other than seconds."""
@@ -52,7 +54,7 @@ _REPEATED_REASON = "a row with the same file and time span as an earlier one"
 def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     """Yield a manifest entry for each time span in a table, the rows that are left out, and notices for the user.
 
-    Columns that are not fields of an entry become labels. Unless the table has columns for them, the dataset is named
+    Columns that are not fields of an entry become labels. Unless the table is a saved manifest, the dataset is named
     after the table's stem, and a source key is the file's path relative to the table's folder, or its whole path if it
     lies elsewhere. A row is left out if its video is missing or a cell cannot be read, and an entry if it repeats an
     earlier one.
@@ -69,7 +71,12 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
     # Work out what the columns mean. Stop at a heading that seems misspelt, or at an unused column that clearly holds
     # times.
-    headings, raw_preview, rows = _open_table(path, explicit_meanings)
+    headings, raw_preview, read_rows = _open_table(path, explicit_meanings)
+    if "dataset" not in (*explicit_meanings.values(), *map(plain, explicit_meanings)):
+        stored_datasets = get_listing_cache().stored_datasets
+        for heading in headings:
+            if plain(heading) == "dataset" and has_named_datasets(heading, read_rows, path.stem, stored_datasets):
+                explicit_meanings[heading] = "dataset"
     layout = ColumnLayout(path, headings, raw_preview, explicit_meanings)
     layout.refuse_misspelt()
     preview = layout.sample
@@ -102,7 +109,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
     # Convert the rows. Only afterwards is it known how their files were found or missed.
     converter = _ClipRowConverter(layout, folder, span_reader, label_headings, per_span_headings, audio_heading)
-    yield from converter.convert_rows(rows, path.name)
+    yield from converter.convert_rows(read_rows(), path.name)
     yield from layout.videos.misplaced_finder.report()
 
 
@@ -252,8 +259,10 @@ def _list_label_headings(layout: ColumnLayout, headings: Sequence[str], used_col
     return [heading for heading in headings if heading not in excluded_headings]
 
 
-def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Sequence[str], ColumnPreview, Iterable[Row]]:
-    """Open a local or remote table, and return its headings, a preview of its columns, and an iterable of all rows.
+def _open_table(
+    path: Path, explicit_meanings: Mapping[str, str]
+) -> tuple[Sequence[str], ColumnPreview, Callable[[], Iterable[Row]]]:
+    """Open a local or remote table, and return its headings, a preview of its columns, and a function that reads its rows.
 
     Raises:
         UserError: If the table is missing or unreadable, has no header, or repeats a heading.
@@ -276,10 +285,13 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
         raise UserError(f"{path}: several columns have the same heading; make the headings unique")
     if not local_path.is_file():  # A pipe cannot be read twice.
         rows = list(table)
-        return table.other_headings, ColumnPreview(table.other_headings, rows), rows
-    preview = ColumnPreview(table.other_headings, table)
-    table.rewind()
-    return table.other_headings, preview, table
+        return table.other_headings, ColumnPreview(table.other_headings, rows), lambda: rows
+
+    def read_rows() -> Table:
+        table.rewind()
+        return table
+
+    return table.other_headings, ColumnPreview(table.other_headings, table), read_rows
 
 
 def _describe_used_columns(layout: ColumnLayout) -> dict[str, str]:

@@ -40,8 +40,8 @@ _COLUMN_ALIASES: Columns = {
     "fps": ("frame_rate",),
 }
 """Maps the standard name of each column that is not a time to its other known names."""
-_MANIFEST_COLUMNS = ("dataset", "source_key", "single_shot", "labels", "may_show")
-"""Further columns that a manifest has if it was saved as CSV."""
+_MANIFEST_COLUMNS = ("source_key", "single_shot", "labels", "may_show")
+"""Further columns that a manifest has if it was saved as CSV, apart from ``dataset``."""
 _PATH_FALLBACKS = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),
     *("video_link", "video_url", "url", "link", "video_id"),
@@ -85,13 +85,14 @@ def parse_column_options(options: Sequence[str]) -> dict[str, str]:
             *BOX_MEANINGS,
             "audio",
             "caption",
+            "dataset",
             "label",
         ):
             raise UserError(
-                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, audio, caption, "
+                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, audio, caption, dataset, "
                 f"{', '.join((*_COLUMN_ALIASES, *_SPAN_PARTS))}; "
                 "a time may end in _s, _ms, _us, _ns, _min or _frame; a box is box_xyxy or box_xywh, or box_left, "
-                "box_top, box_right, box_bottom, box_width or box_height"
+                "box_top, box_right, box_bottom, box_width or box_height; the centre of a face is box_cx and box_cy"
             )
         if meanings.setdefault(heading, meaning) != meaning:
             raise UserError(f"--column assigns two meanings to {heading!r}; keep one")
@@ -115,7 +116,7 @@ def header_names(explicit_meanings: Mapping[str, str]) -> Columns:
         "end": (),
         **_COLUMN_ALIASES,
         **_TIME_ALIASES,
-        **dict.fromkeys(_MANIFEST_COLUMNS, ()),
+        **dict.fromkeys(("dataset", *_MANIFEST_COLUMNS), ()),
     }
     return names | {"path": (*_COLUMN_ALIASES["path"], *_PATH_FALLBACKS, *filter(None, path_headings))}
 
@@ -271,11 +272,20 @@ class ColumnLayout:
             )
             if chosen_heading := explicit_heading or self._find_by_name(name, aliases, self._top_headings):
                 self.named[name] = chosen_heading
+        free_headings = [heading for heading in headings if heading not in self.given]
         for name in _MANIFEST_COLUMNS:
-            if chosen_heading := self._find_by_name(
-                name, (), [heading for heading in headings if heading not in self.given]
-            ):
+            if chosen_heading := self._find_by_name(name, (), free_headings):
                 self.named[name] = chosen_heading
+
+        # Outside a manifest, a column `dataset` often holds splits. As a dataset's name, it would give one person an id
+        # in each split, and one id to strangers in different lists.
+        dataset_heading = self.require_unique(
+            "dataset", [heading for heading, meaning in self.given.items() if meaning == "dataset"]
+        )
+        if "source_key" in self.named:
+            dataset_heading = dataset_heading or self._find_by_name("dataset", (), free_headings)
+        if dataset_heading:
+            self.named["dataset"] = dataset_heading
         if "path" in self.named:
             return
         # Nested columns, such as a person, are searched only in a list that nests its videos or names them by id. In

@@ -10,6 +10,7 @@ from faceloom.tables.tables import Row
 
 WRONG_UNIT_FACTOR = 5
 """A time of more than this many times its video's duration is taken to be in another unit."""
+_LOWEST_USUAL_FPS = 24
 _VOX_HEADINGS = {"start", "end", "bbox", "fps", "width", "height", "partition"}
 _WHOLE_NUMBER_PATTERN = re.compile(r"\+?\d+(?:[.,]0*)?")
 _FRAME_RATE_PATTERN = re.compile(r"(\d+(?:[.,]\d+)?)(?:/([1-9]\d*))?")
@@ -49,6 +50,11 @@ def find_row_in_frames(preview: ColumnPreview, columns: Collection[TimeColumn], 
         if 0 < fps <= _measure_longest_span(row, columns):
             return row
     return None
+
+
+def may_count_frames(row: Row, columns: Collection[TimeColumn]) -> bool:
+    """Return whether a row's times, as frames at an unknown rate, could span a second or more."""
+    return _measure_longest_span(row, columns) >= _LOWEST_USUAL_FPS
 
 
 def _measure_longest_span(row: Row, columns: Iterable[TimeColumn]) -> float:

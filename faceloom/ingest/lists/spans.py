@@ -7,12 +7,19 @@ headings.
 
 import math
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 
 from faceloom.errors import UserError
 from faceloom.ingest.lists.columns import ColumnLayout
-from faceloom.ingest.lists.frame_numbers import WRONG_UNIT_FACTOR, find_row_in_frames, has_only_whole_numbers
+from faceloom.ingest.lists.frame_numbers import (
+    WRONG_UNIT_FACTOR,
+    find_row_in_frames,
+    has_only_whole_numbers,
+    may_count_frames,
+)
 from faceloom.ingest.lists.headings import UNITS_PER_SECOND, TimeColumn, format_column_option
 from faceloom.ingest.lists.notation import (
     SLICE_PATTERN,
@@ -90,9 +97,10 @@ class RowSpanReader:
 
         # A table that has separate columns of frames does not count frames in these columns too.
         fps_heading = layout.named.get("fps")
+        has_frame_columns = any(column.is_frame_position for column in layout.unused_time_columns)
         if (
             fps_heading
-            and not any(column.is_frame_position for column in layout.unused_time_columns)
+            and not has_frame_columns
             and (row_in_frames := find_row_in_frames(preview, layout.times.values(), fps_heading))
         ):
             raise UserError(
@@ -101,10 +109,23 @@ class RowSpanReader:
             )
 
         are_whole_numbers = has_only_whole_numbers(preview, layout.times.values())
+        if are_whole_numbers and not has_frame_columns:
+            self._refuse_unchecked_unit(preview.rows)
         warnings = (self._check_row(row, are_whole_numbers=are_whole_numbers) for row in preview.rows[:_CHECKED_ROWS])
 
         # A later row may still show that the unit is wrong, so whole numbers are checked beyond the first warning.
         return next(filter(None, list(warnings) if are_whole_numbers else warnings), None)
+
+    def _refuse_unchecked_unit(self, rows: Sequence[Row]) -> None:
+        """Raise :class:`UserError` if whole numbers may be frames, and no video's duration can show whether they are."""
+        layout = self._layout
+        doubtful_rows = (row for row in rows if may_count_frames(row, layout.times.values()))
+        row = next(filter(self._videos.is_out_of_reach, islice(doubtful_rows, _CHECKED_ROWS)), None)
+        if row and not any(self._videos.header(checked_row).duration_s for checked_row in rows[:_CHECKED_ROWS]):
+            raise UserError(
+                f"{layout.path}, line {row.line}: the times are whole numbers without a unit, and cannot be checked "
+                f"against a video that is remote or in an archive; {self._format_unit_advice(needs_fps=True)}"
+            )
 
     def _check_row(self, row: Row, *, are_whole_numbers: bool) -> str | None:
         """Return a warning if a row's last span lies beyond its video. Raise :class:`UserError` if its unit is in doubt."""
@@ -136,13 +157,18 @@ class RowSpanReader:
                 raise UserError(f"{message}, so the times may not be seconds; {self._format_unit_advice()}")
         return f"{message}; if the videos are already trimmed, {_LABEL_ADVICE}" if t0_s >= duration_s else None
 
-    def _format_unit_advice(self) -> str:
-        """Return the options with which the user can state the unit of the time columns that have none."""
+    def _format_unit_advice(self, *, needs_fps: bool = False) -> str:
+        """Return the options with which the user can state the unit of the time columns that have none.
+
+        Args:
+            needs_fps: Whether the videos' own frame rates are unknown, so that frames also need a column for them.
+        """
         columns = [column for column in self._layout.times.values() if not column.unit]
         frame_options, ms_options, seconds_options = (
             " ".join(format_column_option(column.heading, f"{column.bound}_{unit}") for column in columns)
             for unit in ("frame", "ms", "s")
         )
+        frame_options = "a column fps and " * (needs_fps and "fps" not in self._layout.named) + frame_options
         return f"for frames, add {frame_options}; for milliseconds, {ms_options}; for seconds, {seconds_options}"
 
     def _read_span(

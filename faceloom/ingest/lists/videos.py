@@ -153,6 +153,10 @@ class RowVideoFinder:
         """Return the displayed ``(width, height)`` in pixels, or None for a remote, archived, missing or broken video."""
         return self._cached_size(path) if (path := self._find_local_file(row)) else None
 
+    def is_out_of_reach(self, row: Row) -> bool:
+        """Return whether the row's video was found, but is remote or in an archive, so that its header is not read."""
+        return self.is_found(row) and self._find_local_file(row) is None
+
     def is_cropped(self, row: Row, path: Path) -> bool:
         """Return whether the row's file ``path`` was extracted by CelebV-HQ's script, which also crops it to the row's
         box.

@@ -1,7 +1,8 @@
 """Find tables of captions among the footage, such as ``metadata.csv``, and match their rows to the videos.
 
 A table has a *conventional name* if it is called ``metadata``, ``caption(s)`` or ``prompt(s)``, or is a ``.txt`` list
-such as ``videos.txt``. Such tables take precedence, and are also looked for next to the footage.
+such as ``videos.txt``. Such tables take precedence, and are also looked for next to the footage. If such a table has
+captions that cannot be used, that is an error, because the videos would get generated captions instead.
 
 ``folders.root`` is the path of the footage if that is a folder or an archive, and None if it is a single video or a
 list of videos. ``folders.survey`` caches the listings of folders and archives. A :class:`CaptionTable` sorts its
@@ -14,6 +15,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import cache, cached_property
+from pathlib import Path
 from typing import NamedTuple
 
 from faceloom.curation.manifest.folders.archives import unpack_path
@@ -30,8 +32,14 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_url
-from faceloom.tables.caption_tables import CaptionTable, crosses_splits, normalise_source_path
-from faceloom.tables.json_rows import OutOfMemory
+from faceloom.tables.caption_tables import (
+    CaptionTable,
+    crosses_splits,
+    has_caption_heading,
+    may_have_caption_column,
+    normalise_source_path,
+)
+from faceloom.tables.json_rows import NotOneTable, OutOfMemory
 from faceloom.tables.paired_lines import CAPTION_LIST_FILES, VIDEO_LIST_FILES, UnequalLines, find_paired_file
 from faceloom.tables.tables import NoHeader, download_if_remote
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, find_captions, rank_headings
@@ -48,6 +56,8 @@ _MAX_JSON_TABLES = 1024
 """If there are more ``.json`` tables, whatever their names, they are taken for per-video annotations and none is read."""
 _MAX_TABLE_MIB = 2048
 _MAX_JSON_MIB = 256
+_VAGUE_NAME_HEADINGS = frozenset({"id", "source", "name"})
+"""The normalised headings of columns that may name something other than a file."""
 _TABLE_AS_FOOTAGE_ADVICE = "pass the table instead of the folder"
 
 
@@ -56,6 +66,13 @@ class TableCaption(NamedTuple):
 
     table: str
     text: str
+
+
+class _TableProblem(NamedTuple):
+    """Why a table gives no captions, and whether it may have some that were meant for the listed videos."""
+
+    reason: str
+    loses_captions: bool
 
 
 class MetadataCaptions:
@@ -71,7 +88,7 @@ class MetadataCaptions:
         captions: The caption of each video that has one, by the video's path.
 
     Raises:
-        UserError: If ``videos.txt`` names listed videos, but its lines do not pair up with those of its captions.
+        UserError: If a table with a conventional name has captions that cannot be used.
     """
 
     def __init__(
@@ -92,39 +109,58 @@ class MetadataCaptions:
         for path in (path for path in self._list_tables() if path != footage_path):
             if refusal:
                 unused.mark_refused(path, refusal)
-                continue
-            local_path = path
-            try:
-                max_mib = _MAX_JSON_MIB if path.lower().endswith(".json") else _MAX_TABLE_MIB
-
-                # The stamp of a file is its size and version.
-                if not (size := folders.survey.stamp(path)[0]) or size > max_mib << 20:
-                    unused.mark_refused(
-                        path,
-                        f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}" if size > 0 else "it is empty",
+            elif problem := self._use_table(path):
+                if problem.loses_captions and _has_conventional_name(path):
+                    raise UserError(
+                        f"the captions in {path} cannot be used: {problem.reason}. To do without them, rename the "
+                        "file, or begin a new build with --set beside.metadata=false"
                     )
-                    continue
-                local_path = str(local_copy := download_if_remote(location(path)))
+                unused.mark_refused(path, problem.reason)
 
-                # A list such as `videos.txt` is read together with its list of captions, line by line. With
-                # `given=False`, below, a column must really look like captions, because the user has not named this
-                # table.
-                if paired_file := find_paired_file(local_copy):
-                    unused.mark_used(f"{posixpath.dirname(path)}/{paired_file.name}")
-                self._read_table(path, CaptionTable(local_copy, given=False))
-            except (UserError, OSError) as error:
-                # If the two lists differ in length and name videos of this footage, the captions could go to the wrong
-                # videos. That stops the build, whereas any other error only skips the table.
-                video_names = error.videos if folders.root and isinstance(error, UnequalLines) else ()
-                if any(self._resolve_video(path, name) for name in video_names):
-                    raise UserError(str(error).replace(local_path, path)) from None
+    def _use_table(self, path: str) -> _TableProblem | None:
+        """Add the captions of one file to ``captions``, or return why it gives none, if that is worth reporting."""
+        max_mib = _MAX_JSON_MIB if path.lower().endswith(".json") else _MAX_TABLE_MIB
+        local_copy = None
+        try:
+            # The stamp of a file is its size and version.
+            if not (size := self._folders.survey.stamp(path)[0]):
+                return _TableProblem("it is empty", loses_captions=False)
+            if size > max_mib << 20:
+                return _TableProblem(
+                    f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}", loses_captions=True
+                )
+            local_copy = download_if_remote(location(path))
 
-                # Do not report the error of a file that may never have been meant as a table of captions.
-                may_not_be_table = isinstance(error, NoHeader) or path.lower().endswith(".json")
-                if _has_conventional_name(path) or not may_not_be_table or isinstance(error, OutOfMemory):
-                    unused.mark_refused(path, str(error).replace(f"{local_path}, ", "").replace(local_path, "it"))
-                    # A table without the required columns (NoHeader) has no captions that could be missing now.
-                    self.is_partial |= not isinstance(error, NoHeader)
+            # A list such as `videos.txt` is read together with its list of captions, line by line. With `given=False`,
+            # below, a column must really look like captions, because the user has not named this table.
+            if paired_file := find_paired_file(local_copy):
+                self._unused.mark_used(f"{posixpath.dirname(path)}/{paired_file.name}")
+            return self._read_table(path, CaptionTable(local_copy, given=False))
+        except (UserError, OSError) as error:
+            # Do not report the error of a file that may never have been meant as a table of captions.
+            may_not_be_table = isinstance(error, NoHeader) or path.lower().endswith(".json")
+            if may_not_be_table and not _has_conventional_name(path) and not isinstance(error, OutOfMemory):
+                return None
+
+            # A table without the required columns (NoHeader) has no captions that could be missing now.
+            self.is_partial |= not isinstance(error, NoHeader)
+            local_path = str(local_copy or path)
+            reason = str(error).replace(f"{local_path}, ", "").replace(local_path, "it")
+            return _TableProblem(reason, self._hides_captions(path, local_copy, error))
+
+    def _hides_captions(self, path: str, local_copy: Path | None, error: Exception) -> bool:
+        """Return whether a table that raised an error may have captions for the listed videos."""
+        if isinstance(error, UnequalLines):
+            return self._folders.root is not None and any(self._resolve_video(path, name) for name in error.videos)
+
+        # A readable file that names no videos is about the footage only if it lies within it.
+        if isinstance(error, NoHeader | NotOneTable) and not self._is_inside(path):
+            return False
+        return local_copy is None or _is_named_for_captions(path) or may_have_caption_column(local_copy)
+
+    def _is_inside(self, path: str) -> bool:
+        """Return whether a file is within the folder or the archive that was passed as the footage."""
+        return self._folders.root is not None and path.startswith(f"{self._folders.root}/")
 
     def _list_tables(self) -> list[str]:
         """Return the paths of the tables to read: conventional names first, and within each group the deepest first.
@@ -177,15 +213,25 @@ class MetadataCaptions:
         stem = split_video_path(path)[2]
         return _has_conventional_name(path) or self._stem_hashes.isdisjoint(map(hash, (stem, stem.rpartition(".")[0])))
 
-    def _read_table(self, path: str, table: CaptionTable) -> None:
-        """Add the captions of one table to ``captions``, and record whether it was used, with any notes."""
+    def _read_table(self, path: str, table: CaptionTable) -> _TableProblem | None:
+        """Add the captions of one table to ``captions`` and record its notes, or return why it cannot be used."""
+        other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to select a column, rename it to caption"
+        if not table.captions:
+            # A column such as `text` may hold captions or transcripts, and only the user can say which.
+            is_meant_as_captions = _is_named_for_captions(path) or has_caption_heading(table.headings)
+            names_videos = (self._match_row(path, dict(table.list_names(row)))[0] for row in table.rows)
+            return _TableProblem(
+                f"no captions were recognised in {other_columns_advice}, or to transcript if it holds speech",
+                loses_captions=is_meant_as_captions and any(names_videos),
+            )
+
         # Match the rows to the videos. A row's score is the number of trailing path components that agree, and each
         # video gets the first caption among its best rows.
         caption_by_video: dict[str, str] = {}
         videos_with_several = set[str]()
         best_scores = dict[str, int]()
         num_unmatched = 0
-        for row in table.rows if table.captions else ():
+        for row in table.rows:
             if texts := find_captions(row.cells, table.captions):
                 video, score = self._match_row(path, dict(table.list_names(row)))
                 if not video or score < best_scores.setdefault(video, score):
@@ -202,43 +248,44 @@ class MetadataCaptions:
         # Use or refuse the table as a whole. With time columns and several captions for one video, its rows describe
         # segments of videos.
         has_times = any(_is_time_heading(heading) for heading in table.headings if heading not in table.files)
-        other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to select a column, rename it to caption"
-        if not table.captions:
-            self._unused.mark_refused(path, f"no captions were recognised in {other_columns_advice}")
-        elif has_times and videos_with_several:
-            self._unused.mark_refused(path, f"its captions describe segments of videos; {_TABLE_AS_FOOTAGE_ADVICE}")
-        elif not caption_by_video:
-            self._unused.mark_refused(
-                path,
-                ("none of its rows with a caption names one of the videos; use paths relative to the table's folder"),
+        if has_times and videos_with_several:
+            return _TableProblem(
+                f"its captions describe segments of videos; {_TABLE_AS_FOOTAGE_ADVICE}", loses_captions=True
             )
-        else:
-            # This also stores the captions. A video that has one from an earlier table keeps it.
-            num_outranked = sum(
-                self.captions.setdefault(v, TableCaption(path, text)).text != text
-                for v, text in caption_by_video.items()
+        if not caption_by_video:
+            # A table that is outside the footage, or in a folder without videos, may be about other videos. One
+            # with only a vague column of names may describe the corpus itself.
+            is_about_videos = _is_named_for_captions(path) or not {*map(plain, table.files)} <= _VAGUE_NAME_HEADINGS
+            is_among_videos = self._is_inside(path) and posixpath.dirname(path) in self._folders_with_videos
+            return _TableProblem(
+                "none of its rows with a caption names one of the videos; use paths relative to the table's folder",
+                loses_captions=num_unmatched > 0 and is_about_videos and is_among_videos,
             )
-            self._unused.mark_used(path)
-            for applies, note in (
-                (videos_with_several, SEVERAL_CAPTIONS_NOTE),
-                (
-                    has_times,
-                    "its time columns are ignored, so each caption applies to a whole video; to use the times, "
-                    f"{_TABLE_AS_FOOTAGE_ADVICE}",
-                ),
-                (table.passed_over, f"the captions are from {table.captions[0]!r}, not from {other_columns_advice}"),
-                (
-                    num_unmatched,
-                    f"ignored {pluralize(num_unmatched, 'row', grouped=True)} whose file name matches no video, or "
-                    "more than one",
-                ),
-                (
-                    num_outranked,
-                    "its captions are ignored for videos that have one in another table; keep only one table",
-                ),
-            ):
-                if applies:
-                    self._unused.add_note(path, note)
+
+        # This also stores the captions. A video that has one from an earlier table keeps it.
+        num_outranked = sum(
+            self.captions.setdefault(video, TableCaption(path, text)).text != text
+            for video, text in caption_by_video.items()
+        )
+        self._unused.mark_used(path)
+        for applies, note in (
+            (videos_with_several, SEVERAL_CAPTIONS_NOTE),
+            (
+                has_times,
+                "its time columns are ignored, so each caption applies to a whole video; to use the times, "
+                f"{_TABLE_AS_FOOTAGE_ADVICE}",
+            ),
+            (table.passed_over, f"the captions are from {table.captions[0]!r}, not from {other_columns_advice}"),
+            (
+                num_unmatched,
+                f"ignored {pluralize(num_unmatched, 'row', grouped=True)} whose file name matches no video, or "
+                "more than one",
+            ),
+            (num_outranked, "its captions are ignored for videos that have one in another table; keep only one table"),
+        ):
+            if applies:
+                self._unused.add_note(path, note)
+        return None
 
     def _match_row(self, table: str, cells: dict[str, str]) -> tuple[str | None, int]:
         """Find the video that a row refers to.
@@ -254,7 +301,7 @@ class MetadataCaptions:
         # If a row names a file that is gone, its row number or its source could match another video by accident. So use
         # only the first video file name if there is one, and ignore numeric ids next to a file column.
         names = [*cells.values()]
-        if {*map(plain, cells)} - {"id", "source", "name"}:
+        if {*map(plain, cells)} - _VAGUE_NAME_HEADINGS:
             names = [name for heading, name in cells.items() if not (plain(heading) == "id" and name.isdigit())]
         for name in [*filter(is_video, names)][:1] or names:
             if video := self._resolve_video(table, name):
@@ -277,7 +324,7 @@ class MetadataCaptions:
 
         # Most names that match no video can be ruled out by their stem alone.
         if hash(file_name) not in self._stem_hashes and hash(file_name.rpartition(".")[0]) not in self._stem_hashes:
-            return self._find_by_youtube_id(name) if root and table.startswith(f"{root}/") else None
+            return self._find_by_youtube_id(name) if self._is_inside(table) else None
 
         parts = name.split("/")
         is_absolute = bool(re.match(r"[/~]|\w+:/", name))
@@ -285,7 +332,7 @@ class MetadataCaptions:
         tail_starts = (
             start for start in range(1, len(parts)) if is_absolute or folder.endswith(f"/{parts[start - 1]}")
         )
-        is_inside = root is not None and table.startswith(f"{root}/")
+        is_inside = self._is_inside(table)
         # Each folder may have its own metadata.csv, even one whose videos were not downloaded. Its bare file names must
         # not match videos at the root.
         folder_name = posixpath.basename(folder)
@@ -373,6 +420,11 @@ def _is_time_heading(heading: str) -> bool:
     """Return whether a column's heading denotes a position in a video, as opposed to a duration or something else."""
     column = parse_time_heading(heading)
     return column.bound != "duration" if column else has_only_time_words(heading) and not parse_time_unit(heading)
+
+
+def _is_named_for_captions(path: str) -> bool:
+    """Return whether a file has a conventional name other than ``metadata``, which need not hold captions."""
+    return _has_conventional_name(path) and not posixpath.basename(path).lower().startswith("metadata.")
 
 
 def _has_conventional_name(path: str) -> bool:
