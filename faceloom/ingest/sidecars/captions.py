@@ -162,6 +162,7 @@ def sync_sidecar_captions(
             result.from_files += group_result.from_files
             result.of_long_videos |= group_result.of_long_videos
             result.of_photos |= group_result.of_photos
+            result.refused |= group_result.refused
             for path, reason in group_result.refused.items():
                 unused.mark_refused(path, reason)
             for path, note in group_result.notes.items():
