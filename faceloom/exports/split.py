@@ -7,8 +7,8 @@ A clip without a side is in none of them.
 In this module's tables, as in the dataset's, the column ``part`` holds the number of a sample's block.
 """
 
-from collections.abc import Iterator
-from functools import cached_property
+from collections.abc import Collection, Iterator
+from functools import cached_property, partial
 from pathlib import Path
 
 import numpy as np
@@ -16,12 +16,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.curation.audio.other_voices import find_other_voices
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import SIDE_COLUMN, committed_blocks, read_outcome_fragments
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.references.samples import ChosenClipsByBlock, is_among, is_chosen
+from faceloom.exports.selection.audio_rules import find_unfit_audio
 from faceloom.exports.states import ExportSide
 from faceloom.exports.targets.target import Target
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
 from faceloom.shards.decisions.trims import find_renamed_samples
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
@@ -40,9 +44,11 @@ class ExportSplit:
         rows: The ``clip_id``, ``part`` and ``side`` of each sample. Sides are those of
             :mod:`faceloom.splits.held_out_groups`.
         people: The split that the dataset is to remember, or None if there are no samples.
+        usable_sides: The sides that have a sample which the trainer can use.
     """
 
-    def __init__(self, rows: pa.Table, people: HoldOutSplit | None) -> None:
+    def __init__(self, rows: pa.Table, people: HoldOutSplit | None, usable_sides: Collection[int] = ()) -> None:
+        self._usable_sides = usable_sides
         self._rows = rows.combine_chunks().sort_by("part")
         self._blocks = np.asarray(self._rows["part"], np.int64)
         self._people = people
@@ -78,15 +84,16 @@ class ExportSplit:
         return record.model_copy(update={"held_out_by": self._people.by}) if self._people else record
 
     def refuse_empty_side(self, dataset: Path) -> None:
-        """Raise :class:`UserError` if there are samples, but one side has none of them."""
+        """Raise :class:`UserError` if there are samples, but one side has none that the trainer can use."""
         if self._people is None or (side := self._find_empty_side()) is None:
             return
         cause = (
             f"the samples of {dataset} show only one person, and there is too little footage to split; add another "
             "video, or remove the option"
             if self._people.by == "stretches"
-            else f"people keep their sides from an earlier split of {dataset} with this fraction, which leaves no "
-            f"sample for {side}; pass another fraction to make a new split"
+            else f"no sample that this trainer can use is left for {side}, because too few people have one, or because "
+            f"people keep their sides from an earlier split of {dataset} with this fraction; pass another fraction to "
+            "make a new split, add footage of other people, or remove the option"
         )
         raise UserError(f"--hold-out-people: {cause}")
 
@@ -108,9 +115,8 @@ class ExportSplit:
         return frozenset(self.excluded["clip_id"].to_pylist())
 
     def _find_empty_side(self) -> ExportSide | None:
-        """Return a side that has no samples, or None if both have some."""
-        used_sides = self._rows["side"].unique().to_pylist()
-        return next((name for side, name in _SIDE_NAMES.items() if side not in used_sides), None)
+        """Return a side that has no usable samples, or None if both have some."""
+        return next((name for side, name in _SIDE_NAMES.items() if side not in self._usable_sides), None)
 
 
 def resolve_held_out_fraction(fraction: float | None, trainer: str, target: Target) -> float | None:
@@ -178,7 +184,8 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     # who look like its person out of training.
     is_in_split = is_wanted | ((known_sides == HELD_OUT_SIDE) & is_among(sample_ids, table.sources.dropped["clip_id"]))
     rows = samples.rows.filter(is_in_split)
-    people = split_people(
+    split = partial(
+        split_people,
         dataset,
         table.record,
         rows,
@@ -186,13 +193,46 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
         record.hold_out_people,
         0,
         known_sides[is_in_split],
-        is_counted=is_counted[is_in_split],
         keep_sides=True,
-        earlier_by=record.held_out_by,
     )
+
+    # Only the samples that will become clips count, so that nobody is held out who has none. But all samples decide
+    # whether whole people are held out, because the dataset's other splits share the sides.
+    is_usable = is_counted & ~is_among(sample_ids, _find_unusable_ids(table, record))
+    by = record.held_out_by
+    if not is_usable.any():
+        is_usable = is_counted
+    elif by is None and (is_usable != is_counted).any() and split(is_counted=is_counted[is_in_split]).by == "people":
+        by = "people"
+    people = split(is_counted=is_usable[is_in_split], earlier_by=by)
+
     sides = _with_sides(rows, people.side).filter(is_wanted[is_in_split])
     twin_sides = _with_sides(old_twins, _look_up_sides(new_twins["clip_id"], sides))
-    return ExportSplit(pa.concat_tables([sides, twin_sides.filter(pc.field("side") != NO_SIDE)]), people)
+    usable_sides = np.unique(people.side[is_usable[is_in_split]]).tolist()
+    return ExportSplit(pa.concat_tables([sides, twin_sides.filter(pc.field("side") != NO_SIDE)]), people, usable_sides)
+
+
+def _find_unusable_ids(table: SampleTable, record: ExportRecord) -> pa.Array:
+    """Return the ids of the samples that the ledger shows to be too short for the trainer, or to have unfit audio.
+
+    A sample may also turn out to be unfit when its clip is extracted, for example because its face is too small.
+    """
+    config = recorded_config(table.record.config)
+    target = record.target
+    ids: list[str] = []
+
+    # With `window.longer_s`, a clip may outlast its sample, and the ledger does not say by how much.
+    if not config.window.longer_s:
+        times = table.read(["clip_id", "t0_s", "t1_s"], "stored")
+        min_duration_s = (record.lengths[0] - 1) / target.fps
+        ids += times.filter(pc.field("t1_s") - pc.field("t0_s") < min_duration_s)["clip_id"].to_pylist()
+
+    # With --silent-share, the rules for audio do not apply to every sample.
+    for block in range(table.record.manifest.blocks) if target.uses_audio and not record.silent_share else ():
+        ids += find_unfit_audio(table.root, block, config)
+        if not record.other_voices:
+            ids += find_other_voices(table.root, block)
+    return pa.array(ids, pa.string())
 
 
 def _iter_recorded_sides(out: Path, num_blocks: int) -> Iterator[pa.Table]:

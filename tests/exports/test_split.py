@@ -1,22 +1,28 @@
 """``--hold-out-people``: what the trainer's own files give to each side, on datasets whose people are set by hand."""
 
+import hashlib
 import json
 import shutil
 import tomllib
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import faceloom
 from faceloom.errors import UserError
 from faceloom.exports.checks.folder_check import check
 from faceloom.exports.files import find_exported_video
+from faceloom.exports.options import ExportOptions
+from faceloom.exports.plan import prepare
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.tars.check import check_shards
 from faceloom.exports.updates.repair import repair_export
 from faceloom.exports.updates.sync import sync_with_dataset
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.format.ledger_columns import SAMPLE_SPAN_COLUMN
 from faceloom.shards.side_tables import people
 from faceloom.splits.in_place import split_in_place
 from faceloom.takedown.findings import Request
@@ -279,3 +285,35 @@ def test_an_export_without_the_option_stores_nothing_of_it(tmp_path, cast):
     assert not any("side" in row for row in rows.values())
     assert "held_out" not in (tmp_path / "out/export.json").read_text()
     assert (read_record(tmp_path / "out").hold_out_people, list(tmp_path.glob("out/validation*"))) == (None, [])
+
+
+def spoil(dataset, samples, column, value):
+    """Set a column of the ledger for some samples, in a dataset whose clips cannot outlast their samples."""
+    record = DatasetRecord.load(dataset)
+    rows = pq.read_table(path := ledger_path(dataset, 0))
+    rows = rows.append_column(SAMPLE_SPAN_COLUMN, pa.nulls(len(rows), pa.list_(pa.float64())))
+    changed = [row | {column: value} if row["clip_id"] in ids(*samples) else row for row in rows.to_pylist()]
+    pq.write_table(pa.Table.from_pylist(changed, rows.schema), path)
+    digest = hashlib.sha256(path.read_bytes()).hexdigest()
+    record.model_copy(update={"config": record.config | {"window": {}}, "ledger": (digest,)}).save(dataset)
+
+
+def plan_held_out(dataset):
+    options = ExportOptions(9, hold_out_people=0.2)
+    return prepare(dataset, dataset.with_name("out"), "ltx2", options).split.held_out_ids
+
+
+@pytest.mark.parametrize(("column", "value"), [(SAMPLE_SPAN_COLUMN, [0, 0.2]), ("speaker_overlap_s", 3.0)])
+@pytest.mark.parametrize("has_third_person", [True, False])
+def test_nobody_is_held_out_whose_samples_give_no_clip(tmp_path, footage, column, value, has_third_person):
+    anna = [Sample("a", start) for start in (0, 4.25, 8.5)]
+    bob = [Sample("b", person="bob")]
+    cleo = [Sample("c", start, person="cleo") for start in (0, 5)] * has_third_person
+    dataset = dataset_of(tmp_path, footage, anna + bob + cleo)
+    spoil(dataset, bob, column, value)  # He has the fewest samples, and would be held out.
+    if has_third_person:
+        assert plan_held_out(dataset) == ids(*cleo)
+    else:
+        with pytest.raises(UserError, match="no sample that this trainer can use"):
+            plan_held_out(dataset)
+        assert not (tmp_path / "out").exists()
