@@ -18,8 +18,10 @@ from faceloom.shards.format.export_origin import ExportOrigin
 from faceloom.shards.query.selection import SampleQuota
 from faceloom.storage.location import AnyPath
 
-EXPORT_REVISION = 2
-"""The revision of the rules by which exports are written."""
+EXPORT_REVISION = 3
+"""The revision of the rules by which exports are written. Raise it after correcting a README or a trainer configuration,
+so that the next update of each export writes them again.
+"""
 
 
 class ExportRecord(ExportOrigin):
@@ -68,9 +70,9 @@ class ExportRecord(ExportOrigin):
     licences: bool = Field(False, exclude_if=lambda licences: not licences)
     """Whether samples in tar shards include their licence, and omit the path of their source."""
     revision: int = Field(1, exclude_if=lambda revision: revision == 1)
-    """The revision of the export rules that the whole export is known to follow. Below :data:`EXPORT_REVISION`, a
-    reference may have another licence than its clip, and the trainer configurations may be outdated. The next update
-    corrects both.
+    """The revision of the export rules that the whole export is known to follow. Below :data:`EXPORT_REVISION`,
+    the README and the trainer configurations may be outdated, and at 1, a reference may have another licence than its
+    clip. The next update corrects both.
     """
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
     """The maximum fraction of clips in which the person is silent or listens."""

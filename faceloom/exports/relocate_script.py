@@ -33,6 +33,8 @@ _OWN = re.compile(
     r"|(train|validation)\.txt)(/|$)"
 )
 _UTF8 = "utf-8", "surrogateescape"
+_OMEGACONF_KEY = "train_fileslist"
+"""Marks a configuration of LatentSync, which is read by OmegaConf."""
 _DATA_KEYS = (
     "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root"
     "|train_fileslist"
@@ -50,6 +52,16 @@ def quote(path: "str | Path") -> str:
         return f"\\u{ord(letter):04x}" if ord(letter) <= 0xFFFF else f"\\U{ord(letter):08x}"
 
     return '"' + "".join(map(escape, str(path))) + '"'
+
+
+def escape_interpolations(text: str) -> str:
+    """Escape each ``${``, which OmegaConf would evaluate, and the backslashes before it."""
+    return re.sub(r"(\\*)\$\{", r"\1\1\\${", text)
+
+
+def _unescape_interpolations(text: str) -> str:
+    """Undo :func:`escape_interpolations`."""
+    return re.sub(r"(\\*)\1\\\$\{", r"\1${", text)
 
 
 def _unquote(value: str) -> str:
@@ -87,7 +99,8 @@ def _find_encoding(file: Path) -> "tuple[str, str]":
 def find_data_paths(configuration: Path) -> "list[str]":
     """The paths of data and caches that it names."""
     text = configuration.read_text(*_find_encoding(configuration)).lstrip("\ufeff")
-    return [_unquote(each) for each in re.findall(rf"(?m)^[ \t-]*(?:{_DATA_KEYS}) *[=:] *({_VALUE})", text)]
+    paths = [_unquote(each) for each in re.findall(rf"(?m)^[ \t-]*(?:{_DATA_KEYS}) *[=:] *({_VALUE})", text)]
+    return [_unescape_interpolations(path) for path in paths] if _OMEGACONF_KEY in text else paths
 
 
 def read_places(folder: Path) -> "list[str]":
@@ -143,12 +156,22 @@ class Move:
         path = line.rstrip("\r\n")
         return self.follow(path) + line[len(path) :]
 
+    def _follow_interpolated(self, value: str) -> str:
+        """Return where a path for OmegaConf is now. Only the folder is escaped, because the rest may be the user's own."""
+        path = value
+        for place in self.places:
+            prefix = escape_interpolations(place + "/")
+            if value.startswith(prefix):
+                path = place + "/" + value[len(prefix) :]
+        new = self.follow(path)
+        return escape_interpolations(self.here) + new[len(self.here) :] if new.startswith(self.here + "/") else value
+
     def _rewrite(self, file: Path) -> "Iterator[tuple[bytes, bytes]]":
         """Each piece of the file as it is, and with the new paths. A list may not fit into memory."""
 
         def replace(found: "re.Match[str]") -> str:
             old = _unquote(found[0])
-            new = self.follow(old)
+            new = self._follow_interpolated(old) if _OMEGACONF_KEY in found.string else self.follow(old)
             return found[0] if new == old else quote(new)
 
         encoding, errors = _find_encoding(file)

@@ -19,7 +19,7 @@ from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.prompts.words import build_prompt, format_reference_prompt
-from faceloom.exports.record import read_record
+from faceloom.exports.record import EXPORT_REVISION, read_record
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.states import LOST
 from faceloom.ingest.corrections.amendment import amend_dataset
@@ -376,5 +376,5 @@ def test_an_image_has_the_licence_of_its_clip_also_after_a_correction(tmp_path, 
     read_record(out).model_copy(update={"revision": revision}).write(out / "export.json")
     second = export_with("CC0-1.0", "CC-BY-NC-4.0", "CC-BY-NC-4.0")
     assert second == {"a": "a", "b": "c", "c": "c"}
-    assert read_record(out).revision == 2
+    assert read_record(out).revision == EXPORT_REVISION
     assert prepare(dataset, out, "folder", ExportOptions(9)).finished

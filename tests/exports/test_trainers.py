@@ -67,13 +67,14 @@ def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trai
         run = "".join(
             re.findall(r"```bash(.*?)```", readme, re.S) + [each.read_text() for each in tmp_path.glob("train.*")]
         )
-        assert re.search(rf"(max_train_steps|max_steps| steps)[ =:]+{steps}\b|num_epochs {epochs}\b", run)
+        num_batches = 8 if trainer == "musetalk" else 1  # It counts the batches of each optimizer step.
+        assert re.search(rf"(max_train_steps|max_steps| steps)[ =:]+{steps * num_batches}\b|num_epochs {epochs}\b", run)
         assert int(
             re.search(
                 r"(?:save_every\w*|save_steps|checkpointing_steps|ckpt_every_steps|save_ckpt_steps|interval)[ =:]+(\d+)",
                 run,
             )[1]
-        ) <= (steps / 10 if trainer == "videox-fun" else 200)
+        ) <= (steps / 10 if trainer == "videox-fun" else 200 * num_batches)
         assert re.search(r"## GPU memory\n\n.*(an estimate|trainer's authors|unknown)", readme)
         assert "resume" in readme
         assert re.search(r"## Disk space\n\n.*(\d GB in total|unknown)", readme)

@@ -76,7 +76,13 @@ def _format_size_arguments(export: ExportContents) -> str:
 
 
 def _compose_guide(
-    model: str, export: ExportContents, *, experts: bool = False, cached: bool = False, claim: str = ""
+    model: str,
+    export: ExportContents,
+    *,
+    experts: bool = False,
+    cached: bool = False,
+    claim: str = "",
+    packages: str = "",
 ) -> str:
     """Return the README's training instructions, which adapt one of the trainer's example scripts.
 
@@ -85,6 +91,7 @@ def _compose_guide(
         experts: Whether the script has one launch for each of Wan 2.2's two experts (high and low noise).
         cached: Whether the script has a first launch that caches the data, and a second that trains.
         claim: What the trainer's authors say about GPU memory, if anything.
+        packages: The packages that the script needs, but that are not installed with the trainer.
     """
     run_arguments = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
     if cached:
@@ -113,8 +120,12 @@ def _compose_guide(
         "The optimizer state, the epoch and the step counter are reset."
     )
     length_text = f"{pluralize(export.epochs, 'epoch')}, and saves a checkpoint every {export.save_steps} steps"
+    installation = "First install what this model needs besides the trainer:" + format_code_block(
+        f"pip install {packages}"
+    )
     return (
-        (
+        installation * bool(packages)
+        + (
             "In a checkout of https://github.com/modelscope/DiffSynth-Studio (tried at commit fed7b18f), edit "
             f"`examples/wanvideo/model_training/lora/{model}.sh`.\n"
             "Set `EXPORT` in that script, and delete its `modelscope download` command and its `--height` and "
@@ -191,6 +202,7 @@ TARGETS = {
             _compose_guide,
             "Wan2.2-Animate-14B",
             claim="According to the trainer's authors, this model needs 8 GPUs with 80 GB each; one is not enough.",
+            packages="deepspeed",
         ),
     ),
     "diffsynth:s2v": Target(
@@ -204,7 +216,7 @@ TARGETS = {
         delay=1,
         arguments=_ARGUMENTS.format(files="video,input_audio", inputs="input_image,input_audio"),
         **_SHARED_TARGET_FIELDS,
-        guide=partial(_compose_guide, "Wan2.2-S2V-14B"),
+        guide=partial(_compose_guide, "Wan2.2-S2V-14B", packages="deepspeed librosa"),
     ),
     "diffsynth:animate2": Target(
         loader=DIFFSYNTH,
@@ -222,7 +234,7 @@ TARGETS = {
             inputs="animate2_reference_image,animate2_reference_video,animate2_prompt_ref",
         ),
         **_SHARED_TARGET_FIELDS,
-        guide=partial(_compose_guide, "Wan2.2-Animate-2-14B", cached=True),
+        guide=partial(_compose_guide, "Wan2.2-Animate-2-14B", cached=True, packages="deepspeed"),
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.exports.relocate_script import quote
+from faceloom.exports.relocate_script import escape_interpolations, quote
 from faceloom.exports.targets.contents import README, TRAIN_YAML, ExportContents
 from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.loader import Loader
@@ -34,6 +34,8 @@ _MIN_FRAMES = 50
 """The shortest video that every configuration reads. The U-Net needs 48 frames, and the longest SyncNet 50."""
 _LISTING = "train.txt"
 _SYNCNET_YAML = "syncnet.yaml"
+_SYNCNET_BATCH_SIZE = 256
+"""The trainer's own batch size. It drops an incomplete batch, and crashes if that leaves none."""
 _MEL_CACHE = "cache/mel"
 _EMBEDDING_CACHE = "cache/embeds"
 _SKIPS_EFFECT = "draws another video, and hangs if no video is valid"
@@ -90,22 +92,31 @@ def _choose_resolution(export: ExportContents) -> int:
     return min(width for width, _ in export.sizes)
 
 
+def _quote_path(path: Path) -> str:
+    """Return a path as a string of YAML that OmegaConf reads as plain text."""
+    return quote(escape_interpolations(str(path)))
+
+
 def _compose_configurations(export: ExportContents) -> dict[str, str]:
     """Return the settings that are merged into the trainer's own configurations, by file name."""
     shared_data = (
-        f"data:\n  train_fileslist: {quote(export.out / _LISTING)}\n"
-        f"  audio_mel_cache_dir: {quote(export.out / _MEL_CACHE)}\n"
+        f"data:\n  train_fileslist: {_quote_path(export.out / _LISTING)}\n"
+        f"  audio_mel_cache_dir: {_quote_path(export.out / _MEL_CACHE)}\n"
     )
     unet = (
-        f"{shared_data}  audio_embeds_cache_dir: {quote(export.out / _EMBEDDING_CACHE)}\n"
+        f"{shared_data}  audio_embeds_cache_dir: {_quote_path(export.out / _EMBEDDING_CACHE)}\n"
         f"  resolution: {_choose_resolution(export)}\n"
         f"ckpt:\n  save_ckpt_steps: {export.save_steps}\n"
         f"run:\n  max_train_steps: {export.steps}\n"
     )
 
     # Without a validation list, the trainer stops at start-up instead of validating on its training data.
-    validation = quote(export.out / export.validation if export.validation else "")
-    return {TRAIN_YAML: unet, _SYNCNET_YAML: f'{shared_data}  val_fileslist: {validation}\n  val_data_dir: ""\n'}
+    validation = _quote_path(export.out / export.validation) if export.validation else '""'
+    syncnet = (
+        f'{shared_data}  val_fileslist: {validation}\n  val_data_dir: ""\n'
+        f"  batch_size: {max(1, min(export.samples, _SYNCNET_BATCH_SIZE))}\n"
+    )
+    return {TRAIN_YAML: unet, _SYNCNET_YAML: syncnet}
 
 
 def _format_commands(script: str, option: str, base: str, changes: str) -> str:
@@ -129,7 +140,8 @@ def _compose_guide(export: ExportContents) -> str:
     syncnet_instructions = (
         "To train a SyncNet of your own, and validate it on the people who were held out, run:"
         + _format_commands("syncnet", "--config_path", "syncnet/syncnet_16_pixel_attn", f"$EXPORT/{_SYNCNET_YAML}")
-        + "Each GPU needs at least `data.batch_size` training clips, which is 256, so lower it for a small export.\n\n"
+        + "`data.batch_size` fits the export on one GPU. On several, each needs at least that many training clips.\n"
+        + "The run has no practical end, so stop it when the validation loss no longer falls.\n\n"
         if export.validation
         else "Training a SyncNet of your own needs a validation list; export with `--hold-out-people` to get one.\n\n"
     )
@@ -144,11 +156,12 @@ def _compose_guide(export: ExportContents) -> str:
     )
     return (
         f"The clips are configured for {resolution} px.\n{larger_clips_note}"
-        "In a checkout of https://github.com/bytedance/LatentSync (tried at commit a229c39), download the weights for "
-        "that resolution:"
+        "In a checkout of https://github.com/bytedance/LatentSync (tried at commit a229c39), install a setuptools "
+        "with `pkg_resources`, which the trainer's librosa imports, and download the weights for that resolution:"
         + format_code_block(
+            "pip install setuptools==80.9.0",
             f"huggingface-cli download ByteDance/LatentSync-{version} latentsync_unet.pt stable_syncnet.pt "
-            "whisper/tiny.pt --local-dir checkpoints"
+            "whisper/tiny.pt --local-dir checkpoints",
         )
         + "Then fine-tune them with stage 2:"
         + _format_commands("unet", "--unet_config_path", f"unet/stage2{suffix}", "PRINTED")

@@ -40,6 +40,19 @@ adds below the chin.
 _BOX_CENTRE_LANDMARK = 29
 """The landmark on the bridge of the nose that is halfway between the top and the bottom of the face's box."""
 _SKIPS_EFFECT = "draws another video, and stops if 200 in a row fail"
+_BATCHES_PER_STEP = 8
+"""The number of batches whose gradients stage 2 accumulates for one optimizer step."""
+_UNET = "musetalkV15"
+"""The folder of MuseTalk 1.5, which the trainer's inference uses. Its training configurations name that of 1.0."""
+_START_WEIGHTS = f"models/{_UNET}/pytorch_model.bin"
+"""The file from which stage 2 starts. Its name is fixed, and differs from that of the released weights."""
+_DOWNLOADS = (
+    f"TMElyralab/MuseTalk {_UNET}/musetalk.json {_UNET}/unet.pth --local-dir models",
+    "stabilityai/sd-vae-ft-mse config.json diffusion_pytorch_model.bin --local-dir models/sd-vae",
+    "openai/whisper-tiny config.json pytorch_model.bin preprocessor_config.json --local-dir models/whisper",
+    "ByteDance/LatentSync latentsync_syncnet.pt --local-dir models/syncnet",
+)
+"""The arguments that download the models for training: the U-Net, the VAE, Whisper and SyncNet."""
 
 
 def _compute_boxes(landmarks: np.ndarray) -> np.ndarray:
@@ -157,37 +170,55 @@ def _compose_guide(export: ExportContents) -> str:
         "import sys; from omegaconf import OmegaConf as C; "
         "C.save(C.merge(C.load(sys.argv[2]), C.from_dotlist(sys.argv[3:])), sys.argv[1])"
     )
+
+    # The trainer counts the run and its checkpoints in batches, but advances the learning rate only with each optimizer
+    # step, and multiplies the warm-up by the number of batches in one. So a warm-up of 1 lasts eight optimizer steps.
+    num_batches = export.steps * _BATCHES_PER_STEP
     changes = (
-        f"solver.max_train_steps={export.steps} solver.lr_warmup_steps={export.steps // 10} "
-        f"checkpointing_steps={export.save_steps} total_limit={export.num_checkpoints}"
+        f"unet_sub_folder={_UNET} data.train_bs=1 solver.max_train_steps={num_batches} solver.lr_warmup_steps=1 "
+        f"checkpointing_steps={export.save_steps * _BATCHES_PER_STEP} total_limit={export.num_checkpoints}"
     )
     validation_note = (
         f"The trainer validates on its training data. It does not read `{export.validation}`, which lists the people "
         "who were held out for your own evaluation.\n\n"
     ) * bool(export.validation)
     memory_note = (
-        "According to the trainer's authors, stage 2 needs 85 GB per GPU, or 54 GB with `data.train_bs=1`. "
-        "Stage 1 needs 74 GB, or 32 GB with `data.train_bs=8`."
+        "According to the trainer's authors, stage 2 needs 54 GB per GPU with `data.train_bs=1`, and 85 GB with 2. "
+        "Stage 1 needs 74 GB, or 32 GB with `data.train_bs=8`.\n"
+        "They divide the optimizer's state between several GPUs, so a single GPU needs more.\n"
+        "To do the same, install DeepSpeed, set your GPUs in `configs/training/gpu.yaml`, and start `train.py` with "
+        "`accelerate launch --config_file configs/training/gpu.yaml`."
+    )
+    length_text = (
+        f"{export.steps} optimizer steps on one GPU, and saves a checkpoint every {export.save_steps} of them.\n"
+        f"The trainer counts batches, of which each optimizer step has {_BATCHES_PER_STEP}"
     )
     resume_note = (
         "The trainer saves only the weights, in `exp_out`, so it cannot resume. To continue from a checkpoint, copy it "
-        "to `models/musetalk/pytorch_model.bin`."
+        f"to `{_START_WEIGHTS}`."
     )
     return (
         "In a checkout of https://github.com/TMElyralab/MuseTalk (tried at commit 0a89dec), download the weights, and "
         "link this folder to the place where the trainer looks for data:"
-        + format_code_block("sh download_weights.sh", "mkdir -p dataset", f"ln -sn PRINTED {_ROOT}")
-        + "Skip the trainer's preprocessing script, because this folder already has its results.\n"
+        + format_code_block(
+            *(f"huggingface-cli download {download}" for download in _DOWNLOADS),
+            f"cp models/{_UNET}/unet.pth {_START_WEIGHTS}",
+            "mkdir -p dataset",
+            f"ln -sn PRINTED {_ROOT}",
+        )
+        + "Do not run the trainer's own download script: it upgrades `huggingface_hub`, after which MuseTalk no longer "
+        "starts. If you have, run `pip install huggingface_hub==0.30.2`.\n"
+        "Skip the trainer's preprocessing script, because this folder already has its results.\n"
         "In `musetalk/utils/audio_utils.py`, make `return input_path` the first line of `ensure_wav`. Otherwise the "
         "loader rewrites a copy of a WAV file whenever it reads it, and its other workers may read half of that.\n"
-        "Set your GPUs in `configs/training/gpu.yaml`, and then fine-tune the released weights with stage 2:"
+        "Then fine-tune MuseTalk 1.5 with stage 2:"
         + format_code_block(
-            f'python -c "{merge}" my.yaml configs/training/stage2.yaml {changes}',
-            "accelerate launch --config_file configs/training/gpu.yaml train.py --config my.yaml",
+            f'python -c "{merge}" my.yaml configs/training/stage2.yaml {changes}', "python train.py --config my.yaml"
         )
-        + "`stage1.yaml` trains from scratch on the same files, which takes far more steps.\n\n"
+        + "`stage1.yaml` trains from scratch on the same files, which takes far more steps. Of the settings above, it "
+        "needs only `unet_sub_folder`.\n\n"
         + validation_note
-        + describe_run(export, memory_note, {}, resume_note)
+        + describe_run(export, memory_note, {}, resume_note, length_text)
         + describe_disk(export, None)
     )
 

@@ -168,7 +168,9 @@ def _compose_guide(
         resume_note = "To resume, run the script again."
     else:
         edit_instructions = (
-            f" option.{repair}\nAppend these arguments to its `accelerate launch`, and run the script:"
+            f" option.{repair}\nThe script needs PEFT, which the trainer's requirements lack:"
+            + format_code_block("pip install peft")
+            + "Append these arguments to the script's `accelerate launch`, and run it:"
             + format_code_block(run_arguments)
         )
         resume_note = (
@@ -220,6 +222,26 @@ _S2V_REPAIR = (
     "In `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, or training will crash at "
     "the first checkpoint."
 )
+
+
+def _explain_reference_repair(frames: str) -> str:
+    """Return the instructions for fixing the scripts of InfiniteTalk and FlashHead.
+
+    Both copy a reference ``[B, 1, 3, H, W]`` into a video ``[B, 3, T, H, W]``, and so take its red channel for its first
+    frame.
+
+    Args:
+        frames: The slice of the frames that hold the reference in the model's inference.
+    """
+    block = format_code_block(
+        f"cond_video_pixels[:, :, {frames}] = ref_pixel_values.transpose(1, 2)", language="python"
+    )
+    return (
+        f"{_S2V_REPAIR}\nThat file also gives the model a grey reference image, unlike inference. Replace the line that "
+        f"begins with `cond_video_pixels[` with this one, at the same indentation:{block[:-1]}"
+    )
+
+
 _SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "sizes": _SIZES,
     "arguments": _ARGUMENTS,
@@ -235,7 +257,7 @@ _INFINITETALK = Target(
     min_take=81,
     exact_sync=True,
     **_SHARED_TARGET_FIELDS,
-    guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_S2V_REPAIR),
+    guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_explain_reference_repair(":1")),
 )
 TARGETS = {
     "videox-fun": Target(
@@ -284,7 +306,10 @@ TARGETS = {
         sizes=_FLASHHEAD_SIZES,
         takes_samples=False,
         guide=partial(
-            _compose_guide, "flashhead/train_s2v_lora.sh", repair=_S2V_REPAIR, small_lora_gb=_FLASHHEAD_LORA_GB
+            _compose_guide,
+            "flashhead/train_s2v_lora.sh",
+            repair=_explain_reference_repair(":"),
+            small_lora_gb=_FLASHHEAD_LORA_GB,
         ),
     ),
 }

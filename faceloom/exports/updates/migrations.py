@@ -7,7 +7,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.exports.outcomes import SPOKEN
-from faceloom.exports.record import EXPORT_REVISION, ExportRecord
+from faceloom.exports.record import ExportRecord
 from faceloom.exports.storage import find_files
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.actions import ExportUpdatePlan
@@ -21,7 +21,7 @@ _ADDED_SPEECH_SENTENCE = re.compile(
 
 def may_mix_licences(record: ExportRecord) -> bool:
     """Return whether an export may have references that revision 1 has chosen, regardless of their licences."""
-    return record.revision < EXPORT_REVISION
+    return record.revision == 1
 
 
 def has_outdated_configurations(out: Path, old_record: ExportRecord, new_record: ExportRecord) -> bool:
