@@ -162,8 +162,8 @@ class CopiesConfig(Section):
 
     keep: Literal["all", "best"] = "best"
     """Which of several duplicates to use. With ``best``, a sample is excluded from exports and training if the same
-    footage exists in better quality, but it stays in the dataset. The commands search for duplicates
-    automatically; after a ``Runner`` in Python, run ``faceloom copies``."""
+    footage exists in better quality, but it stays in the dataset. The commands search for duplicates with
+    either value; after a ``Runner`` in Python, run ``faceloom copies``."""
 
 
 class PeopleConfig(Section):

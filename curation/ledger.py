@@ -23,7 +23,7 @@ from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_led
 from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, block_name, ledger_path
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, TRIED_TRIMS_COLUMN, TRIM_COLUMN
-from faceloom.shards.side_tables.signatures import Signature
+from faceloom.shards.side_tables.signatures import Signature, SignedFaceTrack
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import block_tables, file_names, write_table
 
@@ -118,6 +118,8 @@ class Decision:
     """A fingerprint of the footage for finding duplicates, if the entry passed. It is stored outside the ledger, see
     :mod:`faceloom.shards.side_tables.signatures`.
     """
+    signed_tracks: Sequence[SignedFaceTrack] = ()
+    """The signatures of all tracked faces, kept or not. Only the decision on the manifest entry has this."""
     text_boxes: list[float] | None = None
     """The boxes of the detected text, as in :class:`faceloom.curation.overlays.text_lines.Text`, or None if text was not
     searched for.

@@ -140,7 +140,14 @@ def write_block_files(
             ledger_path(folder, block).unlink(missing_ok=True)
         shard = write_layer(folder, block, BASE_LAYER, fetch_samples())
         write_telemetry(folder, block, decisions)
-        write_signatures(folder, block, list(list_signatures(decisions).items()))
+        signatures = list_signatures(decisions)
+        unsampled_tracks = [
+            (decision.clip.clip_id, face_track)
+            for decision in decisions
+            for face_track in decision.signed_tracks
+            if face_track.track not in signatures
+        ]
+        write_signatures(folder, block, list(signatures.items()), unsampled_tracks)
         if analysis_refs:
             write_analysis(folder, block, map(fetch_analysis, analysis_refs), fragment, fresh=is_first_attempt)
         elif not is_first_attempt:

@@ -254,6 +254,7 @@ class FaceWork:
             reuse=reuse,
             audio_unused=audio_unused_reason,
             tried_trims=selection.tried_trims,
+            signed_tracks=selection.signed_tracks,
         )
         if outcome is not None:
             yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None

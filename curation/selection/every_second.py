@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+import numpy as np
+
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON, LIMIT_REASON, Stretch
 from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
@@ -24,7 +26,7 @@ from faceloom.curation.selection.measures import UnmeasuredSpan
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection, narrow_clip_to_window
 from faceloom.curation.selection.tiles import FrameRejection, Tiling, tile_face_track
 from faceloom.curation.selection.window_judge import WindowJudge
-from faceloom.shards.side_tables.signatures import Signature
+from faceloom.shards.side_tables.signatures import MIN_SHARED_LOOKS, Signature, SignedFaceTrack
 
 _TIME_TOLERANCE_S = 1e-3
 """Two times that differ by less than this count as equal."""
@@ -35,7 +37,7 @@ class TiledFaceTrack:
     """A face track with its accepted windows, and the reasons why its other frames were rejected.
 
     Attributes:
-        signature: The face track's fingerprint. It is only computed for a face track that has windows.
+        signature: The face track's fingerprint. It is None if the face was not tracked.
         unmeasured_spans: The time spans for which a measure's result was only guessed, because the footage was not available.
     """
 
@@ -73,6 +75,7 @@ def tile_shot(
                     losses
                     or [FrameRejection(face_track.rejection, face_track.cause)] * len(face_track.sampling.indices)
                 ),
+                None if brief else compute_signature(face_track),
             )
             continue
 
@@ -80,11 +83,17 @@ def tile_shot(
         with judge.clock.step("motion"):
             tiling = tile_face_track(judge, brief)
             tiling.windows = [judge.attach_longer_window(window) for window in tiling.windows]
-        track = judge.tracked_face.track
-        face_track_signature = None
-        if tiling.windows and not brief:
-            face_track_signature = signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings)
-        yield TiledFaceTrack(face_track, tiling, face_track_signature, judge.unmeasured_spans)
+        yield TiledFaceTrack(
+            face_track, tiling, None if brief else compute_signature(face_track), judge.unmeasured_spans
+        )
+
+
+def compute_signature(face_track: AnalysedFaceTrack) -> Signature | None:
+    """Return a face track's signature, or None if it was not tracked. Tracking has hashed the face, so no frame is read."""
+    if face_track.followed is None:
+        return None
+    track = face_track.followed.track
+    return signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings)
 
 
 def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], config: CurationConfig) -> WindowSelection:
@@ -110,6 +119,7 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
             loss.window,
             stretches=_build_stretches(face_tracks, {}),
             unmeasured_spans=unmeasured_spans,
+            signed_tracks=_list_signed_tracks(face_tracks, {}),
         )
 
     # If the video shows several people, the person whom the manifest names need not be the one in a given sample.
@@ -146,7 +156,31 @@ def select_every_second(clip: Clip, face_tracks: Sequence[TiledFaceTrack], confi
         stretches,
         has_several_people,
         unmeasured_spans=unmeasured_spans,
+        signed_tracks=_list_signed_tracks(face_tracks, track_ids),
     )
+
+
+def _list_signed_tracks(
+    face_tracks: Sequence[TiledFaceTrack], track_ids: Mapping[AnalysedFaceTrack, str]
+) -> list[SignedFaceTrack]:
+    """Return the signature and place of each face track that is long enough to be recognised in a copy.
+
+    Args:
+        track_ids: The id of the first chosen window of each face track that has one.
+    """
+    signed = [(tiled.face_track, tiled.signature) for tiled in face_tracks if tiled.signature is not None]
+    return [
+        SignedFaceTrack(
+            track_signature,
+            face_track.number or 0,
+            face_track.frame_time_s(0),
+            face_track.frame_time_s(len(face_track.sampling.indices)),
+            face_track.face,
+            track_ids.get(face_track),
+        )
+        for face_track, track_signature in signed
+        if np.count_nonzero(track_signature.faces) >= MIN_SHARED_LOOKS
+    ]
 
 
 def _make_sample_clip(clip: Clip, face_track: AnalysedFaceTrack, window: Candidate) -> Clip:

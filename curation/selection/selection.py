@@ -10,7 +10,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.measures import UnmeasuredSpan
-from faceloom.shards.side_tables.signatures import Signature
+from faceloom.shards.side_tables.signatures import Signature, SignedFaceTrack
 
 
 @dataclass(frozen=True)
@@ -59,6 +59,8 @@ class WindowSelection:
     unmeasured_spans: Sequence[UnmeasuredSpan] = ()
     tried_trims: Mapping[str, str | None] = field(default_factory=dict)
     """For the id of each trim that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
+    signed_tracks: Sequence[SignedFaceTrack] = ()
+    """The signatures of all tracked faces, whether or not a window of theirs was chosen."""
 
 
 def narrow_clip_to_window(clip: Clip, window: Candidate, sampling: Sampling, zero_s: float) -> Clip:

@@ -18,12 +18,11 @@ from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.tracked_face import TrackedFace
-from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
-from faceloom.curation.selection.every_second import TiledFaceTrack
+from faceloom.curation.selection.every_second import TiledFaceTrack, compute_signature
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.trim_bounds import UNTRIMMABLE_REASONS, TrimBounds, fit_crop
@@ -278,14 +277,11 @@ def _add_trim_window(
             (face_track.frame_time_s(other.start), face_track.frame_time_s(other.stop)), made_by, trim_span_s, trim
         )
 
-    # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A face track that had
-    # no window has no signature yet.
-    track = face_track.followed.track
+    # Displaced automatic windows stay in the tiling, and are only listed by their start frames.
     return replace(
         tiled,
         trims=[*(earlier_trim for earlier_trim in tiled.trims if not is_in_way(earlier_trim)), window],
         displaced=tiled.displaced
         | {automatic_window.start for automatic_window in tiled.tiling.windows if is_in_way(automatic_window)},
-        signature=tiled.signature
-        or signature(track.hashes, track.record, face_track.sampling.times_s, track.embeddings),
+        signature=tiled.signature or compute_signature(face_track),
     )

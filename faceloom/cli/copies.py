@@ -46,7 +46,7 @@ def copies(
     console = text_console()
     with console.status("comparing face tracks"):
         relations = relate(datasets, min_similarity)
-        # A dataset with `copies.keep=best` also has its own table of best copies, which is brought up to date. The
+        # Each dataset also has a table of the copies within it, which is brought up to date. The
         # second argument is this command's name, for the dataset's lock file.
         for dataset in datasets:
             choose_best_copies(dataset, "copies")

@@ -364,6 +364,7 @@ def _iter_person_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Iter
     They cover face tracks without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
     """
     from faceloom.shards.format.source_identity import format_video_time
+    from faceloom.takedown.search.gaps import describe_uncompared
 
     if face_tracks := findings.bare_face_tracks:
         sources_text = pluralize(len({face_track.source for face_track in face_tracks}), "video")
@@ -402,6 +403,8 @@ def _iter_person_lines(findings: "DatasetFindings", *, is_dry_run: bool) -> Iter
         source = next(iter(sources_in_doubt)) if len(sources_in_doubt) == 1 else "SOURCE"
         yield _suggest_inspecting(findings.root, source)
     yield from (f"warning: {line}" for line in findings.unsearched)
+    if findings.uncompared:
+        yield f"note: {describe_uncompared(findings.uncompared)}"
 
 
 def _list_unreachable_places(all_findings: Sequence["DatasetFindings"]) -> list[str]:

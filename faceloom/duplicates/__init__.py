@@ -5,8 +5,8 @@ decide which copy is kept. The stored tables are in
 ``shards/side_tables/signatures.py``, ``shards/side_tables/worse_copies.py`` and
 ``shards/side_tables/relations.py``, and the build's step is in ``faceloom/builder/steps/copies.py``.
 
-- A *track* is one face, tracked through one shot, that has samples. Its *source* is its video, named by the columns
-  ``dataset`` and ``source_key``. The column ``part`` is the number of its block.
+- A *track* is one face, tracked through one shot, which is *unsampled* if it gave no sample. Its *source* is its
+  video, named by the columns ``dataset`` and ``source_key``. The column ``part`` is the number of its block.
 - A track's *signature* has a hash of the face and its motion at regular times, called *looks*. There are six per second
   (``LOOKS_PER_S``).
 - An *alignment* says that two tracks show the same footage, and at which offset.

@@ -25,8 +25,8 @@ from faceloom.shards.side_tables.worse_copies import SCHEMA, get_base_checksum, 
 def choose_best_copies(root: Path, command: str) -> pa.Table:
     """Update ``copies.parquet`` of the complete dataset ``root``, and return its rows.
 
-    Nothing is searched unless the dataset has ``copies.keep=best``. A repacked dataset keeps the table that it got from
-    its original.
+    The search always runs, but only ``copies.keep=best`` marks the worse copies. A repacked dataset keeps the table
+    that it got from its original.
 
     Args:
         command: The name of the running command, for the lease (lock file).
@@ -44,11 +44,7 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         if record.repacked:
             raise
         copies = SCHEMA.empty_table()
-    if (
-        record.config.get("copies", {}).get("keep") != "best"
-        or record.repacked
-        or get_base_checksum(copies) == record.checksum
-    ):
+    if record.repacked or get_base_checksum(copies) == record.checksum:
         return copies
 
     from faceloom.duplicates.families import update_copy_rows
@@ -64,7 +60,9 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         if any(change.cause in ("rows", "labels") for change in record.history[-1:]):
             copies = SCHEMA.empty_table()
         copies = update_copy_rows(CopySearch(root, record), copies)
-        copies = with_columns(copies, better_source=name_better_sources(root, copies))
+        keeps_best = record.config.get("copies", {}).get("keep") == "best"
+        better_sources = name_better_sources(root, copies) if keeps_best else pa.nulls(len(copies), pa.string())
+        copies = with_columns(copies, better_source=better_sources)
         write_copies(root, copies, record.checksum)
     return copies
 

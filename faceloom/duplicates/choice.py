@@ -43,12 +43,13 @@ def iter_copy_rows(
     """Yield the rows of ``copies.parquet`` for the samples of all tracks that have a copy.
 
     Tracks that are connected by alignments share a ``footage`` number. Only a sample that is left out has
-    ``better_samples``, which replace it, and ``better_source``, the source of the first of them.
+    ``better_samples``, which replace it, and ``better_source``, the source of the first of them. An unsampled track
+    replaces nothing, and has one row under its own id.
 
     Args:
         tracks: All aligned tracks and those that adjoin them, by their index in ``signatures``.
         replaced: The indices of the tracks whose manifest entries were processed again or removed. These are neither
-            better nor worse than another track. They have rows only so that a takedown finds them.
+            better nor worse than another track.
     """
     number_by_track_id = {track.track_id: number for number, track in tracks.items()}
     alignments_by_track = list_alignments(signatures, alignments, tracks)
@@ -63,14 +64,16 @@ def iter_copy_rows(
     for group in _group_connected_tracks(
         alignments_by_track, chain.from_iterable(alignments_by_track.values()), tracks
     ):
-        for track in sort_best_first(group):
+        sampled_tracks = sort_best_first([track for track in group if track.samples])
+        for track in (*sampled_tracks, *(track for track in group if not track.samples)):
             number = number_by_track_id[track.track_id]
             live_alignments = [
                 alignment
                 for alignment in alignments_by_track[number]
                 if alignment.a not in replaced and alignment.b not in replaced
             ]
-            for sample, better_samples in chooser.decide(number, live_alignments).items():
+            replacements = chooser.decide(number, live_alignments) if track.samples else {track.track_id: []}
+            for sample, better_samples in replacements.items():
                 yield {
                     "clip_id": sample,
                     "part": track.part,

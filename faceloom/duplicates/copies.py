@@ -27,7 +27,7 @@ import numpy.typing as npt
 
 from faceloom.array_types import Floats32, Ints
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, MIRRORED, TURNED, Signatures
+from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, MIN_SHARED_LOOKS, MIRRORED, TURNED, Signatures
 
 _MAX_MEETING_BITS = 5
 """The maximum number of bits, out of 64, in which the hashes of two looks may differ for their tracks to be compared."""
@@ -35,8 +35,6 @@ MAX_DIFFERING_BITS = 12
 """The number of bits by which the hashes of one moment usually differ at most between copies. Those of two people
 mostly differ by more.
 """
-_MIN_SHARED_LOOKS = 2 * LOOKS_PER_S
-"""The number of looks that two tracks must share. It amounts to 2 s, because the shortest tracks last 2.7 s."""
 _MIN_TOTAL_CORRELATION = 0.7
 """The minimum sum of the correlation of the motion and that of the hashes, over the looks that two tracks share.
 
@@ -174,7 +172,7 @@ def is_same_footage_in(signatures: Signatures, alignment: Alignment, span: range
     if 2 * is_similar.sum() <= is_visible.sum():
         return False
     return bool(
-        is_visible.sum() < _MIN_SHARED_LOOKS
+        is_visible.sum() < MIN_SHARED_LOOKS
         or _compute_correlation(is_visible, motion_a, motion_b) >= _MIN_MOTION_CORRELATION
     )
 
@@ -293,14 +291,14 @@ def _score_meetings(signatures: Signatures, meetings: npt.NDArray[np.int64]) -> 
             in_both = in_a & in_b[:, lag : lag + len(steps)]
             is_visible = in_both & (motion_a[..., 0] != LOST) & (motion_b[..., 0] != LOST)
             lag_scores = np.where(
-                is_visible.sum(axis=1) * _QUICK_TEST_STRIDE < _MIN_SHARED_LOOKS,
+                is_visible.sum(axis=1) * _QUICK_TEST_STRIDE < MIN_SHARED_LOOKS,
                 _MIN_MOTION_CORRELATION,
                 _compute_correlation(is_visible, motion_a, motion_b),
             )
             # If the face is mostly lost here, the meeting just passes, because it may be visible elsewhere. If the
             # tracks overlap too briefly, it fails.
             best_scores = np.maximum(
-                best_scores, np.where(in_both.sum(axis=1) * _QUICK_TEST_STRIDE < _MIN_SHARED_LOOKS, -1, lag_scores)
+                best_scores, np.where(in_both.sum(axis=1) * _QUICK_TEST_STRIDE < MIN_SHARED_LOOKS, -1, lag_scores)
             )
         scores[start : start + _QUICK_TEST_BATCH] = best_scores
     return scores
@@ -429,7 +427,7 @@ def _compare_in_detail(
     hashes_a = _gather_hashes(signatures, a, looks)
     is_similar = is_visible & _match_hashes(hashes_a[:, None], signatures, b[..., None], looks_b, mirrored[..., None])
     num_similar = is_similar.sum(axis=-1)
-    has_enough = (num_similar >= _MIN_SHARED_LOOKS) & (num_similar >= 0.5 * is_visible.sum(axis=-1))
+    has_enough = (num_similar >= MIN_SHARED_LOOKS) & (num_similar >= 0.5 * is_visible.sum(axis=-1))
     # A copy's looks may fall halfway between those of the original, so also try the mean of each two neighbouring lags.
     motion_b = np.concatenate([motion_b, (motion_b[:, 1:] + motion_b[:, :-1]) / 2], axis=1)
     is_similar, has_enough = (

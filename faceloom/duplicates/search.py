@@ -58,6 +58,8 @@ _SAMPLES_PER_STRIPE = 20_000
 """The target number of samples per stripe. A stripe ends with the volume in which it reaches this number, or at three
 times as many. A dataset with fewer samples counts as small.
 """
+_BYTES_PER_SAMPLE = 8192
+"""How many bytes of a signature file count as one sample. This limits the stripes of footage that is mostly rejected."""
 MAX_TASKS = 256
 """The number of tasks beyond which stripes get larger, because each task of a round makes a request for each task of
 the round before.
@@ -104,7 +106,10 @@ class CopySearch:
         """A string for each block that changes when its results or the size of its signature file do."""
         self._finds_replays = bool(record.config.get("edits", {}).get("replays"))
         self._samples = {shard.part: shard.samples for shard in record.shards}
-        """The number of samples in each block."""
+        """The number of samples in each block, or the number that its signatures amount to if that is larger."""
+        for block, version in enumerate(self._versions):
+            num_bytes = int(version.partition(" ")[2] or 0)
+            self._samples[block] = max(self._samples.get(block, 0), num_bytes // _BYTES_PER_SAMPLE)
         # The catalogue takes the record's `ledger` as the blocks' versions, by which it tells whether a cached table is
         # valid. With this record, no task has to list a folder or load the list of shards.
         self._catalogue = Catalogue(self._root, record.model_copy(update={"ledger": self._versions, "shards": ()}))

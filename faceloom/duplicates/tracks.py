@@ -57,7 +57,7 @@ class SignatureTrack:
         start_s: The track's start in its source. It is None if the ledger does not say when the samples are, and each
             sample then counts as the whole track.
         looks: The number of looks in the signature.
-        samples: The looks of each sample, by sample id.
+        samples: The looks of each sample, by sample id. It is empty for an unsampled track.
         unused: The ranges that fail no filter, but are in no sample.
         face_px: The height of the face in the first sample, or 0 if it is unknown.
         sharpness: The mean sharpness of the samples.
@@ -110,12 +110,13 @@ def _extract_block_tracks(root: Path, block: int, version: str) -> pa.Table:
     for track, row in zip(get_track_ids(kept_rows).to_pylist(), kept_rows.to_pylist(), strict=True):
         rows_by_track.setdefault(track, []).append(row)
 
-    # A signature is stored under the id of its track, in a column that is named `clip_id`.
-    track_rows = [
-        _build_track_row(signature, block, rows, stretches_by_sample.get(rows[0]["clip_id"], []))
-        for signature in signatures.to_pylist()
-        if (rows := rows_by_track.get(signature["clip_id"]))
-    ]
+    entries = {row["clip_id"]: row for row in ledger.select(["clip_id", *SOURCE_COLUMNS]).to_pylist()}
+    track_rows = []
+    for signature in signatures.to_pylist():
+        if rows := rows_by_track.get(signature["track_id"]):
+            track_rows.append(_build_track_row(signature, block, rows, stretches_by_sample.get(rows[0]["clip_id"], [])))
+        elif signature["lane"] is not None and (entry := entries.get(signature["clip_id"])):
+            track_rows.append(_build_unsampled_track_row(signature, block, entry))
     return pa.Table.from_pylist(track_rows, SCHEMA)
 
 
@@ -159,7 +160,8 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
     """
     first_samples_by_block: dict[int, list[str]] = {}
     for block, samples in zip(tracks["part"].to_pylist(), tracks["samples"].to_pylist(), strict=True):
-        first_samples_by_block.setdefault(block, []).append(samples[0])
+        if samples:
+            first_samples_by_block.setdefault(block, []).append(samples[0])
 
     def read_block_rates(block: int) -> list[float]:
         index = read_index(index_path(root, block))
@@ -169,12 +171,16 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
         )
         return [meta.get("pictures_per_s", inf) for meta in metas]
 
+    rates = np.full(len(tracks), inf)
+    has_samples = pc.list_value_length(tracks["samples"]).to_numpy() > 0
     try:
-        rates = list(itertools.chain.from_iterable(map_blocks(root, read_block_rates, first_samples_by_block)))
+        rates[has_samples] = list(
+            itertools.chain.from_iterable(map_blocks(root, read_block_rates, first_samples_by_block))
+        )
     except (DamageError, OSError) as error:
         raise UserError(f"{error}; to see what is damaged, run: faceloom verify {quote_path(root)}") from None
 
-    # A sample that stores no such rate has infinity here, so that the source's own frame rate applies.
+    # A track without such a rate has infinity here, so that the source's own frame rate applies.
     return tracks.append_column("pictures_per_s", [np.minimum(tracks["source_fps"].to_numpy(), rates)])
 
 
@@ -219,6 +225,25 @@ def _map_samples_to_stretches(ledger: pa.Table) -> dict[str, Stretches]:
     return stretches_by_sample
 
 
+def _build_unsampled_track_row(signature: Mapping[str, Any], block: int, entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the row of :data:`SCHEMA` for a track without samples, given the ledger row of its manifest entry.
+
+    It gets no start time, which keeps it out of the searches for replays and for the copies of reviewed places.
+    """
+    return {
+        **signature,
+        **entry,
+        "part": block,
+        "looks": len(signature["faces"]) // 8,
+        "face_px": 0.0,
+        "source_fps": inf,
+        "sharpness": 0.0,
+        "samples": [],
+        "spans": [],
+        "unused": [],
+    }
+
+
 def _build_track_row(
     signature: Mapping[str, Any], block: int, rows: list[dict[str, Any]], face_track: Stretches
 ) -> dict[str, Any]:
@@ -246,7 +271,6 @@ def _build_track_row(
     clear_px = [row["picture_clear_px"] for row in rows if row.get("picture_clear_px")]
     return {
         **signature,
-        "track_id": signature["clip_id"],
         "clip_id": first_row["of_clip"] or first_row["clip_id"],
         "dataset": first_row["dataset"],
         "source_key": first_row["source_key"],

@@ -76,11 +76,15 @@ class DatasetFindings:
     analysed: ClipIdsByBlock = field(default_factory=dict)
     """The entries that lose their stored analysis, including entries that stay in the ledger."""
     face_tracks: tuple[StoredFaceTrack, ...] = ()
-    """The face tracks to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
+    """The face tracks to remove: those in which the people were recognised, and, if they have no samples, the doubtful
+    ones and the copies.
+    """
     doubts: tuple[DoubtfulTrack, ...] = ()
     """The tracks that stay, but may show the removed people or have their voices."""
     unsearched: tuple[str, ...] = ()
     """Warnings about the footage that could not be searched, and may still show the people."""
+    uncompared: tuple[str, ...] = ()
+    """The sources with footage that has no signature, so that it was not compared in the search for copies."""
     reviewed: RemainingDecisions | None = None
     """What stays of the reviewers' decisions. It is None if there are none and the takedown adds none."""
     survey: TakedownSurvey | None = field(default=None, compare=False, repr=False)
@@ -182,6 +186,7 @@ class DatasetFindings:
             "lanes_without_samples": [face_track.as_json() for face_track in self.bare_face_tracks],
             "unsure": [track.as_json() for track in self.unsure],
             "doubtful": [doubt.track.as_json() | {"why": doubt.reason} for doubt in self.doubts],
+            "uncompared": self.uncompared,
             "unsearched": self.unsearched,
             "unsearched_sources": sorted({source for gap in self.gaps for source in gap.sources}),
         }

@@ -17,25 +17,34 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
-from faceloom.duplicates.groups import find_relations, read_relations
+from faceloom.duplicates.groups import read_relations
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path, quote_word
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.trims import find_retrimmed_sample_ids
-from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.format.tracks import get_track_ids, is_span_covered
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, Receipt, TakedownKeys, key_of, read_receipts
 from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_videos, group_clip_ids_by_block
 from faceloom.takedown.erasure.decisions import find_remaining_decisions
+from faceloom.takedown.erasure.face_tracks import group_face_tracks_by_video
 from faceloom.takedown.erasure.layer_blocks import find_stray_blocks
 from faceloom.takedown.findings import DatasetFindings, Findings, Request
 from faceloom.takedown.ledger import read_ledger
 from faceloom.takedown.migrations import add_recovered_content_keys
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
+from faceloom.takedown.search.copies import FoundCopies, compare_datasets
 from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_doubtful_tracks
-from faceloom.takedown.search.gaps import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom.takedown.search.gaps import (
+    SearchGap,
+    find_alias_gaps,
+    find_search_gaps,
+    find_untracked_gaps,
+    list_uncompared_sources,
+    recall_search_gaps,
+)
 from faceloom.takedown.search.identity import spare_colliding_tracks
 from faceloom.takedown.search.leftovers import (
     choose_leftover_face_tracks,
@@ -65,8 +74,8 @@ from faceloom.takedown.withholding import plan_withholding
 def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] = ()) -> Findings:
     """Find everything in the datasets ``roots`` that ``request`` concerns. Nothing is removed yet.
 
-    A source also stands for the files with the same bytes. If a build or ``faceloom copies`` has looked for copies,
-    those are found as well.
+    A source also stands for the files with the same bytes. The signatures of all the datasets are compared, to find
+    the copies of what is removed.
 
     An empty request stands for everything that was ever taken down from one of the named datasets. That is how a
     restored backup is cleaned, so no file is trusted then (see :class:`TakedownSurvey`).
@@ -139,8 +148,11 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         ledger, selection.reasons, {index: roots[index] for index in named_indices if not videos.originals[index]}
     )
     people = _choose_tracks_in_other_builds(roots, people, selection, "track", matcher, videos)
-    _choose_copies(selection, roots)
+    copies = _choose_copies(selection, surveys, ledger, people)
     people = _choose_tracks_in_other_builds(roots, people, selection, "copy", matcher, videos)
+    for dataset_index, found in enumerate(copies):
+        entries = {face_track.clip_id for face_track in found.unsampled}
+        selection.add_unsampled_copies(dataset_index, entries, found.whole_entries)
     selection.add_replaced()
 
     # A source whose block was emptied has no ledger row, and is known only by its face tracks.
@@ -229,6 +241,12 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             for face_track in choose_leftover_face_tracks(leftovers_by_dataset[dataset_index], own_keys)
             if face_track not in face_tracks
         )
+        removed_spans = group_face_tracks_by_video(face_tracks)
+        face_tracks += tuple(
+            face_track
+            for face_track in copies[dataset_index].unsampled
+            if not is_span_covered(vars(face_track), removed_spans[face_track.clip_id])
+        )
         doubts = doubts_by_dataset[dataset_index]
 
         if survey.record.repacked and doubts:
@@ -249,6 +267,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
 
         # Collect the footage that could not be searched, now or by the takedowns that this one continues.
         gaps = tuple(find_alias_gaps(remaining_rows, TakedownKeys(keys), taken_down))
+        gaps += tuple(find_untracked_gaps(copies[dataset_index].untracked))
         if (request.persons or people[dataset_index].face_tracks_to_remove) and any(map(has_face_embeddings, records)):
             gaps += tuple(
                 find_search_gaps(
@@ -269,6 +288,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             analysed=analysed,
             face_tracks=face_tracks,
             doubts=doubts,
+            uncompared=list_uncompared_sources(copies[dataset_index].uncompared),
             reviewed=reviewed,
             survey=survey,
             keys=dataset_keys,
@@ -362,12 +382,28 @@ def _choose_tracks_and_people(
     return missing
 
 
-def _choose_copies(selection: TakedownSelection, roots: Sequence[Path]) -> None:
-    """Add the byte-identical files and the known copies of the chosen footage to the selection."""
+def _choose_copies(
+    selection: TakedownSelection,
+    surveys: Sequence[TakedownSurvey],
+    ledger: pa.Table,
+    people: Sequence[RecognisedFaceTracks],
+) -> list[FoundCopies]:
+    """Add the byte-identical files and the sampled copies of the chosen footage to the selection.
+
+    Args:
+        people: The recognised face tracks of each dataset.
+
+    Returns:
+        What the comparison has found in each dataset, including the copies that have no samples.
+    """
     selection.add_duplicates()
-    selection.add_copies([table for root in roots if (table := find_relations(root)) is not None])
-    for dataset_index, root in enumerate(roots):
-        selection.add_same_footage(dataset_index, read_copies(root))
+    copies = compare_datasets(surveys, ledger, selection.reasons, [recognised.matching for recognised in people])
+    for dataset_index, found in enumerate(copies):
+        if len(found.tracks):
+            selection.add_found_tracks(dataset_index, found.tracks, "copy")
+    for dataset_index, survey in enumerate(surveys):
+        selection.add_same_footage(dataset_index, read_copies(survey.root))
+    return copies
 
 
 def _choose_tracks_in_other_builds(

@@ -98,17 +98,21 @@ class TakedownSurvey:
         }
         """The blocks whose analysis may still hold a source that an earlier takedown has affected."""
 
+    @property
+    def has_copied_signatures(self) -> bool:
+        """Whether the block numbers of the signatures (fingerprints of the footage) may differ from the ledger's.
+
+        ``shards repack`` and ``faceloom apply``, which sets ``redecided_from``, copy them file by file from the original.
+        """
+        return self.record.repacked or "redecided_from" in self.record.config
+
     def find_trusted_blocks(self, folder: str) -> set[int]:
         """Return the blocks whose table in the dataset's ``folder`` is known to hold only entries of the block's own
         ledger fragment.
 
         The set is empty for a folder about which nothing is known.
         """
-        # ``shards repack`` and ``faceloom apply`` (which sets ``redecided_from``) copy the signatures (fingerprints of
-        # the footage) file by file from the original dataset, so their block numbers need not match this dataset's
-        # fragments.
-        is_copied = self.record.repacked or "redecided_from" in self.record.config
-        if folder == TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
+        if folder == TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not self.has_copied_signatures):
             return self._find_blocks_written_in_order(_read_block_times(self.root / folder))
         if folder == CAPTIONS_FOLDER:
             return self._blocks_without_stray_captions

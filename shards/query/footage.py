@@ -65,11 +65,16 @@ FOOTAGE_VIEWS = {
         ) AS related ON related.track = r.track
         LEFT JOIN "#copies" AS own ON own.track = r.track
         LEFT JOIN "#copies" AS better ON better.track = related.copy_of""",
-    # A file with the bytes of an earlier one has no samples, so it stands for that file's samples.
+    # A file with the bytes of an earlier one has no samples, so it stands for that file's samples. An entry also stands
+    # for its tracks without samples, whose ids begin with its own and a slash.
+    '"#shown"': """
+        SELECT clip_id, dataset, source_key, "#footage" FROM "#own" UNION ALL
+        SELECT DISTINCT clip_id, dataset, source_key, footage::VARCHAR FROM "#rows"
+        JOIN "#copies" AS unsampled ON split_part(unsampled.track, '/', 1) = clip_id WHERE unsampled.track LIKE '%/%'""",
     '"#links"': """
-        SELECT clip_id, "#footage", false AS "#same_bytes" FROM "#own" UNION ALL
+        SELECT clip_id, "#footage", false AS "#same_bytes" FROM "#shown" UNION ALL
         SELECT DISTINCT a.clip_id, b."#footage", true FROM "#own" AS a
-        JOIN "#own" AS b ON a.dataset = b.dataset AND a.duplicate_of = b.source_key""",
+        JOIN "#shown" AS b ON a.dataset = b.dataset AND a.duplicate_of = b.source_key""",
 }
 """The SQL views that give each ledger row a ``#footage`` id, which is equal within a track and for tracks that are
 connected by copies.

@@ -5,16 +5,20 @@ They lie in ``signatures/part-NNNNN.parquet``, one file per block, and take abou
 at regular times, called *looks*. It describes only the face, so that it survives whatever is done to the image around
 it.
 
+A face that was tracked but gave no sample is an *unsampled track*, and has a signature too. Its ``clip_id`` is that of
+its manifest entry, and ``lane``, ``t0_s``, ``t1_s`` and ``face`` say which face of the entry it is. These four columns
+are null for the other tracks, and a file may lack them.
+
 Readers of samples do not need signatures, and a dataset may have none.
 """
 
 import io
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 import numpy.typing as npt
@@ -34,6 +38,8 @@ LOOKS_PER_S = 6
 """The number of looks per second. A copy may begin at any moment, and at two looks per second, a lively face would
 match in none of them.
 """
+MIN_SHARED_LOOKS = 2 * LOOKS_PER_S
+"""The number of looks that two tracks must share to be copies. It amounts to 2 s, as the shortest samples last 2.7 s."""
 
 FREQUENCIES = np.array(
     sorted(((y, x) for y in range(12) for x in range(12) if x + y), key=lambda frequency: (sum(frequency), frequency))[
@@ -60,8 +66,15 @@ SCHEMA = pa.schema(
         pa.field("faces", pa.binary(), nullable=False),
         pa.field("motion", pa.binary(), nullable=False),
         pa.field("person", pa.binary()),
+        pa.field("lane", pa.int32()),
+        pa.field("t0_s", pa.float64()),
+        pa.field("t1_s", pa.float64()),
+        pa.field("face", pa.list_(pa.float64())),
     ]
 )
+_PLACE_COLUMNS = ("lane", "t0_s", "t1_s", "face")
+ID_SEPARATOR = "/"
+"""The id of an unsampled track is that of its manifest entry, this separator, and its number and start time."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -80,44 +93,73 @@ class Signature:
     person: npt.NDArray[np.float16] | None = None
 
 
-def write_signatures(root: Path, block: int, signatures: Sequence[tuple[str, Signature]]) -> None:
-    """Write the signatures of ``block``, given as pairs of a track's id and its signature. Equal signatures give equal
-    bytes.
+@dataclass(frozen=True)
+class SignedFaceTrack:
+    """The signature of one face in one shot of a manifest entry, with its place there.
+
+    Attributes:
+        lane: The face track's number within its shot.
+        face: The face's median box ``(x0, y0, x1, y1)``, as fractions of the frame.
+        track: The id of its first chosen window, or None if none was chosen.
     """
-    rows = [
-        {
-            "clip_id": clip_id,
-            "faces": signature.faces.astype("<u8").tobytes(),
-            "motion": signature.motion.tobytes(),
-            "person": None if signature.person is None else signature.person.astype("<f2").tobytes(),
-        }
-        for clip_id, signature in signatures
+
+    signature: Signature
+    lane: int
+    t0_s: float
+    t1_s: float
+    face: Sequence[float] | None
+    track: str | None = None
+
+
+def write_signatures(
+    root: Path,
+    block: int,
+    signatures: Sequence[tuple[str, Signature]],
+    unsampled: Sequence[tuple[str, SignedFaceTrack]] = (),
+) -> None:
+    """Write the signatures of ``block``. Equal signatures give equal bytes.
+
+    Args:
+        signatures: The id and the signature of each track that has samples.
+        unsampled: The unsampled tracks, each after the id of its manifest entry. Their embeddings are not stored.
+    """
+    rows = [_to_row(clip_id, signature) for clip_id, signature in signatures]
+    rows += [
+        _to_row(clip_id, track.signature) | {"person": None} | {name: getattr(track, name) for name in _PLACE_COLUMNS}
+        for clip_id, track in unsampled
     ]
     _write_block_file(root, block, pa.Table.from_pylist(rows, SCHEMA))
 
 
+def _to_row(clip_id: str, signature: Signature) -> dict[str, object]:
+    """Return the stored form of a signature."""
+    return {
+        "clip_id": clip_id,
+        "faces": signature.faces.astype("<u8").tobytes(),
+        "motion": signature.motion.tobytes(),
+        "person": None if signature.person is None else signature.person.astype("<f2").tobytes(),
+    }
+
+
 def read_signatures(root: Path) -> Iterator[pa.Table]:
-    """Yield the stored signatures of a dataset, as one table per file with the columns of :data:`SCHEMA`.
+    """Yield the signatures of a dataset's tracks that have samples, as one table of :data:`SCHEMA` per file.
 
     Raises:
         UserError: If a file cannot be read.
     """
     for path, source in parquet_sources(block_tables(root / SIGNATURE_FOLDER)):
-        with _explain_read_errors(path), pq.ParquetFile(source) as file:
-            yield file.read(columns=SCHEMA.names)
+        yield _read_file(path, source).filter(pc.field("lane").is_null())
 
 
 def read_signatures_by_track(root: Path, block: int) -> dict[str, Signature]:
-    """Return the signatures of one block by their ids, without those in an outdated format.
+    """Return the signatures of one block's tracks that have samples by their ids, without those in an outdated format.
 
     Raises:
         UserError: If the block's file cannot be read.
     """
-    path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
-    if not path.exists():
+    if not (path := _get_path(root, block)).exists():
         return {}
-    with _explain_read_errors(path), pq.ParquetFile(parquet_source(path)) as file:
-        table = file.read(columns=SCHEMA.names)
+    table = _read_file(path, parquet_source(path)).filter(pc.field("lane").is_null())
     return {
         row["clip_id"]: Signature(
             faces := np.frombuffer(row["faces"], "<u8"),
@@ -129,22 +171,61 @@ def read_signatures_by_track(root: Path, block: int) -> dict[str, Signature]:
 
 
 def read_block(root: Path, block: int) -> pa.Table:
-    """Return the signatures of one block, without the column ``person`` and without those in an outdated format.
+    """Return all signatures of one block, without the column ``person`` and without those in an outdated format.
+
+    The added column ``track_id`` tells them apart. It equals ``clip_id``, except for an unsampled track.
 
     Raises:
         UserError: If the block's file cannot be read.
     """
-    path = root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
-    with _explain_read_errors(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
-        table = file.read(["clip_id", "faces", "motion"], use_threads=False)
-    return table.filter(_has_current_format(table))
+    path = _get_path(root, block)
+    table = _read_file(path, parquet_source(path)).drop_columns("person")
+    table = table.filter(_has_current_format(table))
+    unsampled_ids = pc.binary_join_element_wise(
+        *(table[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), ID_SEPARATOR
+    )
+    return table.append_column("track_id", pc.coalesce(unsampled_ids, table["clip_id"]))
 
 
-@contextmanager
-def _explain_read_errors(path: Path) -> Iterator[None]:
-    """Turn an error in reading ``path`` within the ``with`` block into a :class:`UserError` with advice."""
+def strip_places(track_ids: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+    """Replace the id of each unsampled track by that of its manifest entry, and leave the other ids as they are."""
+    return pc.list_element(pc.split_pattern(track_ids, ID_SEPARATOR, max_splits=1), 0)
+
+
+def prepare_signatures_without(
+    root: Path, prepared: Path, block: int, gone: pa.Array, filter_unsampled: Callable[[pa.Table], pa.Table]
+) -> None:
+    """Write the remaining signatures of a block into the staging folder ``prepared``, if it has unsampled tracks.
+
+    These are stored under the id of their entry, so that id alone cannot say which of them a takedown removes.
+
+    Args:
+        gone: The ids of the removed tracks that have samples.
+        filter_unsampled: Returns those of the unsampled tracks that stay, each with the id that its entry now has.
+    """
+    if not (path := _get_path(root, block)).exists():
+        return
+    table = _read_file(path, parquet_source(path))
+    if len(unsampled := table.filter(pc.field("lane").is_valid())):
+        sampled = table.filter(pc.field("lane").is_null() & ~pc.field("clip_id").isin(gone))
+        _write_block_file(prepared, block, pa.concat_tables([sampled, filter_unsampled(unsampled).cast(SCHEMA)]))
+
+
+def _get_path(root: Path, block: int) -> Path:
+    """Return the path of a block's signatures."""
+    return root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
+
+
+def _read_file(path: Path, source: Path | BinaryIO) -> pa.Table:
+    """Read a file of signatures as a table of :data:`SCHEMA`. Raise :class:`UserError`, with advice, if that fails."""
     try:
-        yield
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
+            table = file.read(use_threads=False)
+        columns = [
+            table[field.name] if field.name in table.column_names else pa.nulls(len(table), field.type)
+            for field in SCHEMA
+        ]
+        return pa.table(columns, schema=SCHEMA)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
             f"{path} cannot be read ({error}); delete it to continue without detecting duplicates of its videos"
@@ -306,4 +387,4 @@ def _write_block_file(root: Path, block: int, table: pa.Table) -> None:
     buffer = io.BytesIO()
     # Do not compress, because hashes and motion hardly shrink.
     pq.write_table(table, buffer, compression="none", use_dictionary=False, write_page_checksum=True)
-    write_atomic(root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet", buffer.getvalue())
+    write_atomic(_get_path(root, block), buffer.getvalue())

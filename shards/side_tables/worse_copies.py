@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_table
+from faceloom.shards.side_tables.signatures import strip_places
 from faceloom.storage.whole_files import write_table
 
 COPIES_NAME = "copies.parquet"
@@ -30,9 +31,10 @@ SCHEMA = pa.schema(
     ]
 )
 """The columns of the table, which has one row per sample. Tracks that are connected by copies have the same
-``footage``. ``part`` is the number of the sample's block, and ``source_key`` names its source. Only a worse copy has
-``better_source`` and ``better_samples``, which name the source and the samples that are used instead. The former is
-written as ``dataset/key`` if the key is ambiguous.
+``footage``. ``part`` is the number of the sample's block, and ``source_key`` names its source. ``better_samples`` are
+the samples that show the footage better. Only a sample that is left out for them also has ``better_source``, which is
+written as ``dataset/key`` if the key is ambiguous. An unsampled track (see ``signatures.py``) has one row, with its own id
+as ``clip_id`` and ``track``.
 """
 
 
@@ -65,11 +67,12 @@ def select_worse_copies(copies: pa.Table) -> pa.Table:
 
 
 def drop_copy_rows(copies: pa.Table, gone: pa.Array) -> pa.Table:
-    """Return the table without the samples whose ids are in ``gone``.
+    """Return the table without the rows whose ids are in ``gone``, and without the unsampled tracks of these entries.
 
     A worse copy that loses one of its better samples is no longer left out.
     """
-    copies = copies.filter(pc.invert(pc.is_in(copies["clip_id"], gone)))
+    is_gone = pc.or_(pc.is_in(copies["clip_id"], gone), pc.is_in(strip_places(copies["clip_id"]), gone))
+    copies = copies.filter(pc.invert(is_gone))
 
     # Mark the rows whose list has a removed id. `list_parent_indices` gives the row of each element of the flattened
     # lists.

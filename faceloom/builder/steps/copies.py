@@ -45,7 +45,7 @@ def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
 
 
 def mark_worse_copies(dataset: Path) -> list[str]:
-    """Mark the worse copies in ``dataset`` if its settings ask for that, and return the lines of a note on them."""
+    """Search ``dataset`` for copies, and return the lines of a note on those that its settings exclude."""
     # This updates ``copies.parquet``. "build" is the command's name, which is recorded while it locks the dataset.
     worse_copies = select_worse_copies(choose_best_copies(dataset, "build"))
 

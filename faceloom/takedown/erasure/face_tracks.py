@@ -104,7 +104,7 @@ class LostFaceTracks:
             ]
             indices_or_null = pa.array(np.arange(len(doubtful_flags)), mask=np.array(doubtful_flags, bool))
             embeddings = with_columns(embeddings, stranger=embeddings["stranger"].take(indices_or_null))
-        return self._filter_rows(embeddings)
+        return self.filter_rows(embeddings)
 
     def filter_people(self, people: pa.Table) -> pa.Table:
         """Return the rows of ``people.parquet`` that stay, without the removed people in their ``may_be`` lists.
@@ -113,7 +113,7 @@ class LostFaceTracks:
         face track's id is derived from its entry's. So if an entry gets a successor's id, its face tracks get new ids
         too, by which they still find their embeddings.
         """
-        people = self._filter_rows(people)
+        people = self.filter_rows(people)
         has_successor = pc.is_in(people["clip_id"], pa.array(self._successors.values(), pa.string())).combine_chunks()
         moved_face_tracks = people.filter(has_successor).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
         new_face_track_ids = pa.array(
@@ -135,7 +135,7 @@ class LostFaceTracks:
             people, may_be=pa.ListArray.from_arrays(offsets, may_be_ids.filter(is_remaining), may_be_lists.type)
         )
 
-    def _filter_rows(self, table: pa.Table) -> pa.Table:
+    def filter_rows(self, table: pa.Table) -> pa.Table:
         """Return the rows of the face tracks that stay, each with the id by which the ledger now knows its entry."""
         new_clip_ids = pa.array(map(self._get_new_clip_id, _iter_face_track_rows(table)), pa.string(), size=len(table))
         return with_columns(table.filter(pc.is_valid(new_clip_ids)), clip_id=new_clip_ids.drop_null())

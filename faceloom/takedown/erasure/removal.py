@@ -61,6 +61,7 @@ from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.reviewed_people import revert_review
+from faceloom.shards.side_tables.signatures import prepare_signatures_without
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.urls import is_remote
@@ -535,6 +536,10 @@ class _DatasetRemoval:
             erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
             if callable(erase):
                 erase(erasure, name)
+        for block in sorted(self._affected_entries_by_block):
+            prepare_signatures_without(
+                self._root, self._staging_folder, block, erasure.with_tracks, self._lost_face_tracks.filter_rows
+            )
 
 
 def _remove_uncommitted(root: Path) -> None:

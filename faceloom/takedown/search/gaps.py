@@ -1,10 +1,11 @@
 """Report the footage that a takedown could not search, in which what it removes may stay or come back.
 
-A person is found by the embeddings of face tracks, so footage without embeddings is a gap in the search. The receipt
+A person is found by the embeddings of face tracks, so footage without embeddings is a gap in the search. Copies are
+found by their signatures, so a named video without one is a gap too. The receipt
 stores keys for the gaps, so that later takedowns report them again.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
 from faceloom.shards.side_tables.sources import read_sources
-from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
+from faceloom.takedown.rows import mask_among, mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.contents import find_aliased_rows
 
 _MAX_NAMED_SOURCES = 10
@@ -24,6 +25,12 @@ _MAX_NAMED_SOURCES = 10
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
 _RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
 """If an entry was rejected by one of these rules and has no face track, there is nobody to find in it."""
+_UNCOMPARED = "uncompared"
+"""The kind of key that remembers a removed video whose copies could not be searched for."""
+_UNCOMPARED_WARNING = (
+    "duplicates of {} were not searched for, because it has no fingerprint of a tracked face; look for them yourself, "
+    "and take them down with --source"
+)
 _LOOK_ADVICE = "look for the person with `faceloom people`"
 
 
@@ -117,6 +124,28 @@ def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: TakedownKeys)
         yield SearchGap(
             f"some footage or photos had not been read when the person was taken down; {_LOOK_ADVICE}", keys
         )
+    if keys := frozenset(key for key in earlier_gap_keys.keys if key.startswith(f"{_UNCOMPARED}:")):
+        yield SearchGap(_UNCOMPARED_WARNING.format("a video that was taken down"), keys)
+
+
+def find_untracked_gaps(rows: pa.Table) -> Iterator[SearchGap]:
+    """Yield one gap for the ledger rows of the named videos without any signature, unless they show no face."""
+    if len(rows := rows.filter(~mask_among(rows["rule"], pa.array(_RULES_WITHOUT_FACES)))):
+        yield _make_gap(_UNCOMPARED_WARNING, rows, _UNCOMPARED)
+
+
+def list_uncompared_sources(rows: pa.Table) -> tuple[str, ...]:
+    """Return the source keys of some ledger rows without a signature, apart from the rows that show no face."""
+    rows = rows.filter(~mask_among(rows["rule"], pa.array(_RULES_WITHOUT_FACES)))
+    return tuple(rows["source_key"].unique().to_pylist())
+
+
+def describe_uncompared(sources: Sequence[str]) -> str:
+    """Return the note on the result of :func:`list_uncompared_sources`, which does not make a takedown incomplete."""
+    return (
+        f"not compared, for lack of a fingerprint: {_list_sources(sources)}; if you know of a duplicate that is not "
+        "listed above, pass it with --source"
+    )
 
 
 def find_alias_gaps(
@@ -147,14 +176,19 @@ def _make_gap(warning: str, rows: pa.Table, kind: str) -> SearchGap:
         warning: The message, with ``{}`` in place of the list of sources.
         kind: The kind of the gap's keys. They name tracks if it is ``track``, and otherwise sources.
     """
-    sources = rows["source_key"].unique().to_pylist()
+    keys = frozenset(key_of(kind, name) for name in _get_row_names(rows, kind).unique().to_pylist())
+    sources = tuple(rows["source_key"].unique().to_pylist())
+    return SearchGap(warning.format(_list_sources(sources)), keys, sources)
+
+
+def _list_sources(sources: Sequence[str]) -> str:
+    """Return a phrase that names the first few sources, and counts the others."""
     more_phrase = (
         f" and {pluralize(len(sources) - _MAX_NAMED_SOURCES, 'other video')}, which --json lists"
         if sources[_MAX_NAMED_SOURCES:]
         else ""
     )
-    keys = frozenset(key_of(kind, name) for name in _get_row_names(rows, kind).unique().to_pylist())
-    return SearchGap(warning.format(", ".join(sources[:_MAX_NAMED_SOURCES]) + more_phrase), keys, tuple(sources))
+    return ", ".join(sources[:_MAX_NAMED_SOURCES]) + more_phrase
 
 
 def _get_row_names(rows: pa.Table, kind: str) -> pa.Array | pa.ChunkedArray:

@@ -14,8 +14,6 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.array_types import Flags
-from faceloom.arrow.flags import to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
 from faceloom.people.decisions import apply_people_decisions
@@ -25,8 +23,7 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import PERSON_COLUMNS
 from faceloom.shards.side_tables.relations import concat_relations, read_relations_table
-from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
-from faceloom.takedown.search.identity import find_track_id_collisions
+from faceloom.takedown.rows import qualify_names
 
 
 def look_up_relations(ledger: pa.Table, relations: Sequence[pa.Table]) -> pa.Table:
@@ -41,24 +38,6 @@ def look_up_relations(ledger: pa.Table, relations: Sequence[pa.Table]) -> pa.Tab
     # A relation without a checksum applies to every track with its id.
     unchecked_ids = null_where(all_relations["file_checksum"].is_valid(), all_relations["clip_id"])
     return all_relations.take(pc.coalesce(by_identity, pc.index_in(get_track_ids(ledger), unchecked_ids)))
-
-
-def find_copies(ledger: pa.Table, rows: Flags, relations: Sequence[pa.Table]) -> Flags:
-    """Expand the mask ``rows`` to all rows that show the same footage according to the relations."""
-    best_copies = _find_best_copies(ledger, look_up_relations(ledger, relations))
-    has_same_best = mask_same_id(join_columns(best_copies, "track", "checksum"), rows)
-
-    # Where a checksum is unknown, the id alone must decide.
-    is_unknown = to_numpy_mask(best_copies["checksum"].is_null())
-    may_have_same_best = mask_same_id(best_copies["track"], rows & is_unknown) | (
-        is_unknown & mask_same_id(best_copies["track"], rows)
-    )
-
-    # Spare the rows that have the id of a chosen track but belong to another track. A real copy whose file has the same
-    # name as the original looks like such a collision too. It is still chosen, because the relations link its file,
-    # which has another checksum, to the chosen footage.
-    is_linked_file = has_same_best & ~is_unknown & ~mask_same_id(ledger["file_checksum"], rows)
-    return is_linked_file | ((has_same_best | may_have_same_best) & ~find_track_id_collisions(ledger, rows))
 
 
 def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], originals: Mapping[int, Path]) -> None:

@@ -36,6 +36,7 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.migrations import add_stored_checksums
 from faceloom.takedown.rows import (
     join_columns,
+    mask_among,
     mask_equal,
     mask_kept,
     mask_same_id,
@@ -43,7 +44,7 @@ from faceloom.takedown.rows import (
 )
 from faceloom.takedown.search.contents import find_same_content, list_content_keys
 from faceloom.takedown.search.identity import find_same_tracks, find_taken_down, list_track_keys
-from faceloom.takedown.search.namesakes import find_copies, look_up_relations
+from faceloom.takedown.search.namesakes import look_up_relations
 from faceloom.takedown.search.source_names import PATH_COLUMNS, SourceNameResolver
 from faceloom.takedown.search.videos import VideoIdentities
 from faceloom.takedown.survey import TakedownSurvey
@@ -275,18 +276,30 @@ class TakedownSelection:
             self._expand_to_same_bytes(self._mask_removed_sources()) & (is_unnamed | is_duplicate), "copy"
         )
 
-    def add_copies(self, relations: Sequence[pa.Table]) -> None:
-        """Choose the copies that ``faceloom copies`` has found of the chosen rows, except of those chosen for their
-        licence.
+    def add_unsampled_copies(self, root: int, entries: Collection[str], whole_entries: Collection[str]) -> None:
+        """Record that some entries of the dataset with the index ``root`` have a copy among their unsampled tracks.
+
+        Their sources then give no new samples.
 
         Args:
-            relations: The contents of the datasets' ``relations.parquet``.
+            entries: The ids of the entries.
+            whole_entries: Those in which every tracked face is a copy. They are chosen, unless a dataset has a sample of
+                them that stays.
         """
-        is_chosen = (self.reasons != "") & (self.reasons != "licence")
-        self._choose_rows(find_copies(self._ledger, is_chosen, relations), "copy")
+        if not entries:
+            return
+        has_copy, is_whole = (
+            mask_among(self._ledger["clip_id"], pa.array(ids, pa.string())) & (self._dataset_indices == root)
+            for ids in (entries, whole_entries)
+        )
+        self._loses_face_track |= has_copy
+        has_sample = mask_same_id(_make_entry_names(self._ledger), mask_kept(self._ledger) & (self.reasons == ""))
+        self._choose_rows(is_whole & ~has_sample, "copy")
 
     def add_same_footage(self, root: int, copies: pa.Table) -> None:
         """Choose the copies that a build has found of the chosen tracks, except of those chosen for their licence.
+
+        Unlike a comparison of the datasets, this finds the repeats within one video, and the copies of copies.
 
         Args:
             root: The index of the dataset.
@@ -362,7 +375,7 @@ class TakedownSelection:
         # Close the sources that lose single tracks or face tracks. Nothing is left to compare faces with, so a later
         # build could not tell whether a new sample of the source shows it.
         in_closed_source = self._find_closed_rows() | self._expand_to_same_bytes(
-            (self.reasons == _RECOGNISED) | (self._loses_face_track & (self.reasons == ""))
+            (self.reasons == _RECOGNISED) | (self._loses_face_track & np.isin(self.reasons, ("", "copy")))
         )
         # Close the source of a removed row of a revision, because another build of the footage has other ids for it.
         in_closed_source |= is_barred & ~in_removed_source & self._ledger["revision"].is_valid().to_numpy()
