@@ -12,8 +12,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
-from faceloom.shards.side_tables.signatures import write_signatures
-from faceloom.shards.side_tables.worse_copies import read_copies, select_worse_copies
+from faceloom.shards.side_tables.signatures import read_signatures_by_track, write_signatures
+from faceloom.shards.side_tables.worse_copies import COPIES_NAME, read_copies, select_worse_copies
 from faceloom.training.batches.dataset_reader import open_datasets
 from faceloom.training.config import DataConfig
 from tests.curation import ledgers
@@ -77,3 +77,12 @@ def trained_on(root):
 
 CAMERA, PROXY = video("camera.mp4", licence="NC"), video("a_proxy.mp4", px=180)
 OTHER = video("other.mp4", (20, 32), (21,))
+
+
+def tell_apart(root):
+    """Give each track of a real build a signature of its own, so that one actor can play all parts."""
+    for block in range(len(DatasetRecord.load(root).ledger)):
+        tracks = read_signatures_by_track(root, block)
+        write_signatures(root, block, [(track, clip(np.random.default_rng(list(track.encode())))) for track in tracks])
+    (root / COPIES_NAME).unlink()
+    choose_best_copies(root, "build")

@@ -17,6 +17,7 @@ from faceloom.curation.audio.roles import LISTENING_REASON
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.signatures import read_signatures
 from tests.curation.audio.tiny_whisper import random_whisper
+from tests.duplicates.copied_videos import tell_apart
 from tests.e2e.command import CHEAP_SETTINGS, committed, faceloom, kill_at, tree
 from tests.e2e.speaking_man import FRAMES, STEPS, film, speech
 from tests.e2e.takedown_traces import sets, traces
@@ -122,6 +123,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     holders = {name.split("/")[name.startswith("dataset/")] for name in traces(out, [right])}
     assert holders >= {"shards", "ledger", "layers", "signatures", "measures", "export"}
     before = members(dataset, "base") | members(dataset, "latents")
+    tell_apart(dataset)
     code, told, _ = run("takedown", dataset, "--track", track)
     assert (code, "the person's voice may be heard" in told) == (1, True)
     staying = {name: data for name, data in before.items() if not name.startswith(right)}

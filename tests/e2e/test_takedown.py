@@ -9,6 +9,7 @@ import pytest
 
 from faceloom.audit.sql import ask
 from faceloom.shards.decisions.decisions import read_decisions
+from tests.duplicates.copied_videos import tell_apart
 from tests.e2e import takedown_traces
 from tests.e2e.takedown_traces import sets, traces
 from tests.exports.numbered_footage import ledger
@@ -49,6 +50,7 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
         cheap = sets("run.face.workers=1", "run.flow.workers=1", "window.most=1", "sample_video.preset=ultrafast")
         cheap += sets("copies.keep=all")  # one actor plays all parts
         command("build", listed, "--out", built, "--for", "musubi", "--frames", 5, "--config", "demo", *cheap)
+        tell_apart(dataset)
         command("add", dataset, "flow", *sets("flow.model=raft-small", "flow.iterations=1", "run.flow.workers=1"))
         command("encode", dataset, *sets("run.workers=1"))
         command("captions", dataset, "--replace")
@@ -59,7 +61,7 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
         command("card", dataset)
         chosen = ("--for", "folder", "--frames", 5, "--where", "actor = 'bob'")
         command("export-clips", dataset, "--out", stored / "chosen", *chosen)
-        command("copies", dataset)  # from here on, Bob cannot be selected without her
+        command("copies", dataset)
         paired = ("--for", "nemo:wan-animate2", "--frames", 5, "--pairs", pairs)
         command("export-clips", dataset, "--out", stored / "paired", *paired)
         command("shards", "repack", dataset, "--out", made / "repacked")
@@ -83,9 +85,9 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
     written = his_video.stat().st_mtime_ns
     datasets = (dataset, made / "repacked", made / "applied")
     assert all(traces(root / "measures" / name, hers) for root in datasets for name in ("scores", "length"))
-    # One actor plays all parts, so that `copies` has taken Bob for a copy of her.
+    # One actor plays all parts, so they are one group, which is to have her id as its name.
     relations = pq.read_table(dataset / "relations.parquet")
-    apart = [row | {"copy_of": None, "person_group": ids[HER]} for row in relations.to_pylist()]
+    apart = [row | {"person_group": ids[HER]} for row in relations.to_pylist()]
     pq.write_table(pa.Table.from_pylist(apart, relations.schema), dataset / "relations.parquet")
 
     command("takedown", *datasets, "--person", HER)

@@ -133,6 +133,14 @@ def test_the_first_rule_that_fails_decides_and_ends_the_work(
     assert [step for step in clock.wall_s if step in (*TRACK, "hands")] == steps
 
 
+def test_a_face_that_is_tracked_and_then_rejected_has_a_signature(footage: Path, tools: FaceTools) -> None:
+    clip = Clip("set", "man", str(footage / "man.mp4"))
+    selection, _ = examined(clip, tools, "motion.max_roll_deg=0.01", "analysis.skip_hopeless=false")
+    (signed,) = selection.signed_tracks
+    assert (selection.chosen, signed.track, signed.t0_s) == ((), None, 0)
+    assert np.count_nonzero(signed.signature.faces) == 24
+
+
 def test_a_duplicate_is_rejected_before_a_frame_of_it_is_looked_at(
     footage: Path, tools: FaceTools, monkeypatch: pytest.MonkeyPatch
 ) -> None:
