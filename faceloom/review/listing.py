@@ -130,7 +130,7 @@ def find_card_rows(state: ReviewState, query: ListingQuery, card_ids: Sequence[s
     """Return the row of each of these samples or stills, even if a trim has given it another id, or -1 if it is gone."""
     found_rows = pc.index_in(pa.array(card_ids, pa.string()), get_card_ids(state, query))
     rows = np.array(found_rows.fill_null(-1), np.intp)
-    for index in np.flatnonzero(rows < 0) if query.view == "clips" else ():
+    for index in np.flatnonzero(rows < 0).tolist() if query.view == "clips" else ():
         with suppress(UserError):
             rows[index] = state.find_sample_row(card_ids[index])
     return rows
