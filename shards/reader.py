@@ -178,9 +178,10 @@ class ShardedDataset:
             skipped_ids = skipped.restore_skipped_samples(join, saved_skips, leave_out=bool(leave_out))
         self.join = join.without(skipped_ids)
 
-        # A bare list of skipped samples comes from a reader that has checked the dataset itself.
-        if resuming and resuming.keys() != {skipped.LEFT_OUT_KEY} and _CHAIN_SEPARATOR not in files.root:
-            refuse_unfit_dataset(location(files.root), "resumed")
+        # A bare list of skipped samples comes from a reader that has checked the dataset itself. A remote
+        # dataset is not checked, because its run must be able to resume with fsspec alone.
+        if resuming and resuming.keys() != {skipped.LEFT_OUT_KEY} and "://" not in files.root:
+            refuse_unfit_dataset(Path(files.root), "resumed")
 
         # If a loader's state lacks this dataset's checksum, a resumed run does two things that can change its
         # numbering. With `leave_out`, it works out anew which samples to skip. And it reads the dataset as it was

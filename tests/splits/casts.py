@@ -3,6 +3,7 @@
 import numpy as np
 
 from faceloom.config import load
+from faceloom.people.step import find_people
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.signatures import write_signatures
@@ -12,6 +13,7 @@ from faceloom.training.job import Job
 from faceloom.training.left_out import LeftOutSamples
 from tests.shards import footage
 from tests.shards.casts import Role, cast, scene
+from tests.shards.embedded import Seen, embedded_dataset, face, video
 
 
 def make(root, *roles):
@@ -32,6 +34,16 @@ def read(root, skipped=None):
 def show(root, skipped, column="source_key"):
     ids = read(root, skipped)
     return {row[column] for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids}
+
+
+def film(root, **people_by_video):
+    """Each video is its own file, and shows its person in a view of its own."""
+    videos = (
+        video(name, Seen(face(person, root.name + name)), checksum=f"1:{root.name}{name}")
+        for name, person in people_by_video.items()
+    )
+    find_people(embedded_dataset(root, *videos), "people")
+    return root
 
 
 def make_job(data, held_out=None, **options):

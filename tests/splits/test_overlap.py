@@ -7,29 +7,17 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.people.step import find_people
 from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.runs.split import refuse_validating_on_data
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide
-from tests.shards.embedded import Seen, embedded_dataset, face, video
-from tests.splits.casts import make_job, read, show, skip_held_out
+from tests.splits.casts import film, make_job, read, show, skip_held_out
 
 
 def list_trained(data, held_out=None, column="source_key"):
     skipped = LeftOutSamples.from_job(make_job(data, held_out)).data
     return [show(root, skipped, column) for root in data]
-
-
-def film(root, **people_by_video):
-    """Each video is its own file, and shows its person in a view of its own."""
-    videos = (
-        video(name, Seen(face(person, root.name + name)), checksum=f"1:{root.name}{name}")
-        for name, person in people_by_video.items()
-    )
-    find_people(embedded_dataset(root, *videos), "people")
-    return root
 
 
 @pytest.mark.parametrize("is_repacked", [False, True])
