@@ -81,7 +81,7 @@ def members(dataset: Path, layer: str = "*") -> dict[str, bytes]:
 
 
 def assert_reads_as(dataset, single: Path, count: int = 2, **options) -> None:
-    stored, samples = members(single), ShardedDataset(dataset, [*ARRAYS, "meta.json"], **options)
+    stored, samples = members(single), ShardedDataset(dataset, [*ARRAYS, "meta.json"], leave_out=False, **options)
     assert len(samples) == count
     for sample in (samples[i] for i in range(count)):
         key = sample.pop("__key__")

@@ -65,5 +65,5 @@ def test_new_clips_are_added_and_the_rest_stays_as_it_is(footage: dict[str, Clip
 
     assert tar_path(out, 0, "latents").stat().st_mtime_ns == encoded
     faceloom("verify", out)
-    samples = ShardedDataset(out, LATENTS)
+    samples = ShardedDataset(out, LATENTS, leave_out=False)
     assert [samples[i]["meta.json"]["clip_id"] for i in range(len(samples))] == [old[0].clip_id, new[0].clip_id]

@@ -49,7 +49,7 @@ def encoded(base: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_a_reader_gets_the_latents_of_every_sample_beside_its_base(encoded: Path) -> None:
     fields = ["meta.json", *(f"latents/{name}" for name in (MOMENTS_FIELD, "landmark_latents.safetensors"))]
-    dataset = ShardedDataset(encoded, fields)
+    dataset = ShardedDataset(encoded, fields, leave_out=False)
 
     assert [dataset[i]["meta.json"]["clip_id"] for i in range(len(dataset))] == KEPT
     frames = decode_video(sample_of(5)["video.mp4"])
@@ -123,7 +123,9 @@ def test_a_damaged_shard_stops_the_run_and_loses_no_sample_once_it_is_restored(b
     assert "3 encoded, 0 failed" in faceloom("encode", root).stdout
     rows = read_outcomes(root, "latents", 3).to_pylist()
     assert [(row["clip_id"], row["outcome"]) for row in rows] == [(clip_id, "encoded") for clip_id in KEPT]
-    assert [sample["__key__"] for sample in ShardedDataset(root, [f"latents/{MOMENTS_FIELD}"])] == list(KEPT)
+    assert [
+        sample["__key__"] for sample in ShardedDataset(root, [f"latents/{MOMENTS_FIELD}"], leave_out=False)
+    ] == list(KEPT)
 
 
 @pytest.fixture

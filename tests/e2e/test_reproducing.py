@@ -143,7 +143,7 @@ def run_line(line, shared, variables):
 
 
 def read_metas(dataset):
-    samples = ShardedDataset(dataset, ["meta.json"])
+    samples = ShardedDataset(dataset, ["meta.json"], leave_out=False)
     return [samples.read_file(number, "meta.json") for number in range(len(samples))]
 
 

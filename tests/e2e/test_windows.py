@@ -58,7 +58,7 @@ def test_a_dataset_with_several_samples_a_clip_is_whole_and_is_read(dataset: Pat
     assert verify(dataset) == []
     assert "2 of 2 videos processed, 3 samples; complete" in faceloom("status", dataset).stdout
     assert DatasetRecord.load(dataset).manifest.clips == 2
-    samples = ShardedDataset(dataset, ["flow.npy", "meta.json"])
+    samples = ShardedDataset(dataset, ["flow.npy", "meta.json"], leave_out=False)
     assert len({samples[i]["meta.json"]["clip_id"] for i in range(len(samples))}) == 3
     repack(dataset, tmp_path / "further", 256, where="of_clip IS NOT NULL")
     assert verify(tmp_path / "further") == []
