@@ -2,12 +2,15 @@
 
 import errno
 import zipfile
+from pathlib import Path
 
 import pytest
 
+from faceloom import cli
 from faceloom.errors import UserError
 from faceloom.runtime import engine
 from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.nodes import full_disk
 from faceloom.runtime.nodes.check import ScratchSpace
 from tests.runtime.chain import Chain, Item, run
@@ -78,3 +81,24 @@ def test_a_loss_gives_the_systems_reason_without_the_temporary_file():
     )
     assert "Input/output error" in message
     assert "x81" not in message
+
+
+def test_a_lease_that_cannot_be_written_leaves_no_file(tmp_path, monkeypatch):
+    def write_nothing(path, _):
+        path.touch()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Path, "write_bytes", write_nothing)
+    with pytest.raises(UserError, match=f"{tmp_path}.*No space left"), Lease(tmp_path / "driver.json", "card"):
+        pass
+    assert not [*tmp_path.iterdir()]
+
+
+def test_any_command_ends_with_a_sentence(capsys, tmp_path, monkeypatch):
+    def fill_up(_):
+        raise OSError(errno.ENOSPC, "No space left on device", str(tmp_path / "table.parquet"))
+
+    monkeypatch.setattr(cli, "_build_command", fill_up)
+    with pytest.raises(SystemExit, match="2"):
+        cli.main(["status"])
+    assert f"cannot write to {tmp_path}: No space left on device" in capsys.readouterr().err

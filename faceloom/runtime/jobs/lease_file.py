@@ -258,14 +258,15 @@ def create(path: Path, holder: Holder) -> None:
         _create_remote(path, holder)
         return
     temporary = _get_temporary_path(path, holder)
-    temporary.write_bytes(_serialise_holder(holder))
     try:
-        os.link(temporary, path)  # A link is complete from the start, and never replaces another file.
-    except FileExistsError:
-        pass
-    except OSError:  # a file system without hard links
-        with suppress(FileExistsError), path.open("xb") as stream:
-            stream.write(_serialise_holder(holder))
+        temporary.write_bytes(_serialise_holder(holder))
+        try:
+            os.link(temporary, path)  # A link is complete from the start, and never replaces another file.
+        except FileExistsError:
+            pass
+        except OSError:  # a file system without hard links
+            with suppress(FileExistsError), path.open("xb") as stream:
+                stream.write(_serialise_holder(holder))
     finally:
         temporary.unlink(missing_ok=True)
 
@@ -292,8 +293,11 @@ def write(path: Path, holder: Holder) -> None:
         path.fs.pipe_file(path.path, _serialise_holder(holder))  # type: ignore[attr-defined]
         return
     temporary = _get_temporary_path(path, holder)
-    temporary.write_bytes(_serialise_holder(holder))
-    temporary.replace(path)
+    try:
+        temporary.write_bytes(_serialise_holder(holder))
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)
 
 
 def _get_temporary_path(path: Path, holder: Holder) -> Path:
