@@ -163,6 +163,7 @@ const filters = {
 
 filters.form.addEventListener("input", (event) => filters.changed(event));
 filters.form.elements.search.addEventListener("change", (event) => filters.changed(event));
-window.addEventListener("hashchange", () => filters.fromAddress());
+// Unlike hashchange, this event comes at once, before a pending call of toAddress can overwrite the new address.
+window.addEventListener("popstate", () => filters.fromAddress());
 byId("and").addEventListener("click", () => filters.keepCondition());
 filters.form.addEventListener("submit", (event) => event.preventDefault());
