@@ -22,6 +22,8 @@ from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER, ClipShape, ClipShard, ClipShardList
 from faceloom.shards.format.dataset_path import is_build, lacks_file
 from faceloom.shards.index import read_field, read_index
+from faceloom.shards.query.vocabulary import Vocabulary, list_people, read_vocabulary
+from faceloom.shards.side_tables import people
 from faceloom.shards.side_tables.measures import list_sql_words, mentions_columns
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.whole_files import read_bytes
@@ -42,9 +44,13 @@ class ExportTable:
     By default, it has the columns of ``contents/``. The keys of ``meta.json`` and the columns of the enclosing build's
     dataset are joined if a query names them. Methods raise :class:`UserError` for an invalid query or an unreadable
     table, and :class:`DamageError` for a damaged shard.
+
+    Args:
+        vocabulary: That of all members, if the export is in a mix.
     """
 
-    def __init__(self, root: Path, shard_list: ClipShardList) -> None:
+    def __init__(self, root: Path, shard_list: ClipShardList, vocabulary: Vocabulary | None = None) -> None:
+        self._vocabulary = vocabulary
         self._root = root
         self._shards = {Path(shard.file).stem: shard for shard in shard_list.shards}
 
@@ -56,9 +62,7 @@ class ExportTable:
     def read(self, columns: Sequence[str] | None, where: str | None) -> pa.Table:
         """Return the samples that satisfy the SQL condition ``where``, sorted by shape, shard and clip id."""
         columns = list(dict.fromkeys(_CONTENTS_SCHEMA.names if columns is None else columns))
-        is_held_out_set = self._root.name == VALIDATION_FOLDER and not lacks_file(self._root.parent, SHARDS_NAME)
-        build = self._root.parent.parent if is_held_out_set else self._root.parent
-        dataset = SampleTable(build / DATASET_FOLDER) if is_build(build) else None
+        dataset = self._open_dataset()
         export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
         known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
         if dataset:
@@ -70,11 +74,13 @@ class ExportTable:
         if unknown_columns := [name for name in columns if name not in known_columns]:
             raise UserError(f"there is no column {unknown_columns[0]!r}; {hint}")
 
-        # Read only the columns that are requested, sorted by, or mentioned in the condition.
+        # Read only the columns that are requested, sorted by, or mentioned in the condition. A test of people needs both
+        # their ids and their names.
+        person_columns = people.COLUMNS if mentions_columns(where or "", people.COLUMNS) else ()
         needed_columns = [
             name
             for name in known_columns
-            if name in (*columns, *_SORT_COLUMNS) or mentions_columns(where or "", [name])
+            if name in (*columns, *_SORT_COLUMNS, *person_columns) or mentions_columns(where or "", [name])
         ]
         rows = self._read_contents([name for name in needed_columns if name in _CONTENTS_SCHEMA.names])
         if meta_columns := [
@@ -88,18 +94,11 @@ class ExportTable:
         if dataset and (dataset_columns := [name for name in needed_columns if name not in rows.column_names]):
             rows = _join_by_clip_id(rows, dataset.read(["clip_id", *dataset_columns], "stored"))
 
-        # The condition is the user's own SQL. `closed_database` is a DuckDB connection that offers these rows as
-        # `clips`.
         if where is not None:
             with explain_missing_package("where="):
-                import duckdb
+                from faceloom.shards.query.where import filter_rows
 
-                from faceloom.shards.query.closed_sql import closed_database
-            try:
-                with closed_database({"clips": rows}) as connection:
-                    rows = connection.sql(f"SELECT * FROM clips WHERE (\n{where}\n)").to_arrow_table()  # noqa: S608
-            except duckdb.Error as error:
-                raise UserError(f"where {where}: {str(error).splitlines()[0]}; {hint}") from None
+            rows = filter_rows(rows, where, self._vocabulary or self.read_vocabulary(where), hint)
         return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
     def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
@@ -118,6 +117,19 @@ class ExportTable:
         for row, ids in zip(groups.select(_SORT_COLUMNS[:-1]).to_pylist(), joined_ids, strict=True):
             shard = self._shards[row["shard"]]
             yield (row["frames"], row["height"], row["width"]), shard.file, shard.sha256, ids.count(" ") + 1, ids
+
+    def read_vocabulary(self, where: str) -> Vocabulary:
+        """Return what a condition may name: the people in the export, and all that its build's dataset knows."""
+        parts = [read_vocabulary(dataset, where)] if (dataset := self._open_dataset()) else []
+        if mentions_columns(where, people.COLUMNS):
+            parts.append(Vocabulary(list_people(*self._read_contents([*people.COLUMNS]).columns)))
+        return Vocabulary.join(parts)
+
+    def _open_dataset(self) -> SampleTable | None:
+        """Open the dataset of the build in which the export lies, if any."""
+        is_held_out_set = self._root.name == VALIDATION_FOLDER and not lacks_file(self._root.parent, SHARDS_NAME)
+        build = self._root.parent.parent if is_held_out_set else self._root.parent
+        return SampleTable(build / DATASET_FOLDER) if is_build(build) else None
 
     def _read_contents(self, columns: list[str]) -> pa.Table:
         """Read columns of the exported clips from ``contents/``, and check their number against the shards."""

@@ -2,6 +2,7 @@
 
 A copy is the same footage in another file, such as a re-upload. A condition that excludes a video by name would miss
 its copies, so ``with_copies(CONDITION)`` matches all samples that share footage with a row that meets the condition.
+``ignore_copies(CONDITION)`` is the condition itself, and declares that it is meant for single files.
 
 The names of the helper tables and columns begin with ``#``:
 
@@ -14,11 +15,8 @@ The names of the helper tables and columns begin with ``#``:
   have the same id as an unrelated track of this one, in which case their checksums differ.
 """
 
-import json
-import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 import duckdb
 import pyarrow as pa
@@ -26,22 +24,29 @@ import pyarrow as pa
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.source_identity import NAME_COLUMNS, format_sources
+from faceloom.shards.query.syntax import (
+    Node,
+    get_column,
+    get_operator,
+    iter_nodes,
+    list_children,
+    open_parser,
+    replace_nodes,
+    split_conjunction,
+)
 from faceloom.shards.side_tables import relations
 from faceloom.shards.side_tables.measures import mentions_columns
 from faceloom.shards.side_tables.worse_copies import read_copies
 
 FUNCTION = "with_copies"
 """The name of the SQL function."""
-_CALL_PATTERN = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.IGNORECASE)
-"""Matches the start of a call. It also matches strings, quoted names and comments, in group 1, so that they can be
-skipped.
-"""
+IGNORING_FUNCTION = "ignore_copies"
 _ID_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset")
 """The ledger columns that name a video or its samples."""
 _LABEL_COLUMNS = ("labels", "person_id")
 """The ledger columns that hold what the manifest says about a video."""
-_THRESHOLD_PATTERN = re.compile(r"[<>]|\bBETWEEN\b")
-"""Matches a comparison by size in SQL that DuckDB has written, which spells inequality as ``!=``."""
+_THRESHOLD_TYPES = ("COMPARE_LESSTHAN", "COMPARE_GREATERTHAN", "COMPARE_BETWEEN", "COMPARE_NOT_BETWEEN")
+"""The beginnings of the types of the nodes that compare by size."""
 _LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
 """The ledger columns from which rows with the same footage are linked."""
 _HELD_OUT_NAME_SQL = """regexp_extract(
@@ -50,8 +55,6 @@ _HELD_OUT_NAME_SQL = """regexp_extract(
 )"""
 """The word, such as ``test``, by which a row's dataset or one of its folders is named as held out, or else empty."""
 _MAX_EXAMPLES = 3
-_QUOTE_ESCAPE = ("'", "''")
-"""The arguments of ``str.replace`` that escape a text for an SQL string."""
 FOOTAGE_VIEWS = {
     '"#own"': """
         SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
@@ -109,13 +112,52 @@ def has_copies(links: dict[str, pa.Table]) -> bool:
     return any(column.null_count < len(column) for column in columns)
 
 
-def expand_with_copies(where: str) -> str:
-    """Rewrite each ``with_copies(CONDITION)`` as a subquery, for use with :data:`SAMPLES_WITH_FOOTAGE_SQL`.
+def calls_with_copies(where: str) -> bool:
+    """Return whether a condition calls ``with_copies``."""
+    if not mentions_columns(where, [FUNCTION]):
+        return False
+    with open_parser() as parser:
+        return FUNCTION in map(get_operator, iter_nodes(parser.parse(where)))
 
-    Only the start of the call is replaced, and the call's own bracket closes the subquery.
+
+def expand_functions(where: str) -> str:
+    """Rewrite ``with_copies`` as a subquery, for use with :data:`SAMPLES_WITH_FOOTAGE_SQL`, and unwrap ``ignore_copies``."""
+    if not mentions_columns(where, [FUNCTION, IGNORING_FUNCTION]):
+        return f"(\n{where}\n)"
+    with open_parser() as parser:
+
+        def expand(node: Node) -> Node:
+            if get_operator(node) not in (FUNCTION, IGNORING_FUNCTION) or len(arguments := list_children(node)) != 1:
+                return node
+            if get_operator(node) == IGNORING_FUNCTION:
+                return arguments[0]
+            rows = f"{_ALL_ROWS_SQL} WHERE {parser.format(arguments[0])}"
+            return parser.parse(f'"#footage" IN (SELECT "#footage" FROM {rows})')  # noqa: S608
+
+        return f"({parser.format(replace_nodes(parser.parse(where), expand))})"
+
+
+def split_terms(where: str, identifying_columns: Mapping[str, bool]) -> list[tuple[str, bool]]:
+    """Return the terms that a condition joins by ``AND``, each with whether it names footage.
+
+    This separates a limit on quality from a name beside it. A threshold on a column of numbers names nothing, but a
+    test for a particular number, such as a fold's, does.
+
+    Args:
+        identifying_columns: The result of :func:`list_identifying_columns`.
     """
-    subquery_start = f'"#footage" IN (SELECT "#footage" FROM {_ALL_ROWS_SQL} WHERE '  # noqa: S608
-    return _CALL_PATTERN.sub(lambda match: match[1] or subquery_start, where)
+
+    def names_footage(term: Node) -> bool:
+        nodes = list(iter_nodes(term, skip=IGNORING_FUNCTION))
+        has_threshold = any(node["type"].startswith(_THRESHOLD_TYPES) for node in nodes)
+        columns = {name.lower() for name, is_number in identifying_columns.items() if not (is_number and has_threshold)}
+
+        # In `labels.split`, the column comes first.
+        names = {name.lower() for node in nodes if get_column(node) for name in node["column_names"]}
+        return FUNCTION in map(get_operator, nodes) or not columns.isdisjoint(names)
+
+    with open_parser() as parser:
+        return [(parser.format(term), names_footage(term)) for term in split_conjunction(parser.parse(where))]
 
 
 def list_identifying_columns(table: SampleTable) -> dict[str, bool]:
@@ -138,8 +180,6 @@ def find_unselected_rows(
 ) -> pa.Table:
     """Return the ledger rows that fail a term of the condition which names footage.
 
-    A threshold on a column of numbers names nothing, but a test for a particular number, such as a fold's, does.
-
     Args:
         connection: A database with ``#clips``, the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
         identifying_columns: The result of :func:`list_identifying_columns`.
@@ -150,13 +190,7 @@ def find_unselected_rows(
         not if the condition merely asks for other videos, as ``source_key = 'b'`` does, unless the row is in a folder or
         dataset that is named as held out, and of which the condition asks for nothing.
     """
-    text_columns = [name for name, is_number in identifying_columns.items() if not is_number]
-    terms = [
-        expand_with_copies(term)
-        for term in _split_conjunction(connection, where)
-        if mentions_columns(term, text_columns if _THRESHOLD_PATTERN.search(term) else [*identifying_columns])
-        or expand_with_copies(term) != term
-    ]
+    terms = [expand_functions(term) for term, names_footage in split_terms(where, identifying_columns) if names_footage]
 
     # To tell "not this video" from "only that video", evaluate each term twice: for the row itself, and for a blank
     # version of it, whose names and ids are empty and whose labels are null. Rank the results as false < null < true.
@@ -193,63 +227,43 @@ def find_unselected_rows(
     return query("false")
 
 
-def describe_leaks(connection: duckdb.DuckDBPyConnection, unselected: pa.Table, selected_ids: pa.Array) -> str | None:
-    """Return a message if selected samples share footage with unselected rows of another video, or else None.
+def find_leaks(connection: duckdb.DuckDBPyConnection, unselected: pa.Table, selected_ids: pa.Array) -> pa.Table:
+    """Return the selected samples that share footage with unselected rows of another video.
 
     Args:
         connection: A database with the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
         unselected: Rows of :func:`find_unselected_rows`.
         selected_ids: The ids of the samples that the condition selects.
+
+    Returns:
+        A row for each sample and other video, with ``clip_id``, ``dataset``, ``source_key``, ``other_dataset`` and
+        ``other_key``.
     """
     connection.register("#taken", pa.table({"clip_id": selected_ids}))
     connection.register("#unselected", unselected)
-    pairs = connection.sql("""
-        SELECT own.dataset, own.source_key,
-            first(other.dataset ORDER BY other.source_key, other.dataset), min(other.source_key)
+    return connection.sql("""
+        SELECT clip_id, own.dataset, own.source_key, other.dataset AS other_dataset, other.source_key AS other_key
         FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
             SELECT DISTINCT "#footage", dataset, source_key FROM "#unselected" JOIN "#rows" USING (clip_id)
         ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
-        GROUP BY own.dataset, own.source_key ORDER BY 2, 1""").fetchall()
-    if not pairs:
-        return None
+        ORDER BY own.source_key, own.dataset, other_key, other_dataset, clip_id""").to_arrow_table()
 
+
+def describe_leaks(connection: duckdb.DuckDBPyConnection, leaks: pa.Table) -> str:
+    """Return a sentence that names some videos from :func:`find_leaks`, which must have found at least one."""
+    videos = leaks.group_by(["dataset", "source_key"], use_threads=False).aggregate(
+        [("other_dataset", "first"), ("other_key", "first")]
+    )
+    videos = videos.sort_by([("source_key", "ascending"), ("dataset", "ascending")])
     all_sources = connection.sql('SELECT DISTINCT dataset, source_key FROM "#rows"').to_arrow_table()
-    datasets, keys, other_datasets, other_keys = zip(*pairs[:_MAX_EXAMPLES], strict=True)
-    names = format_sources(pa.table([datasets, keys], NAME_COLUMNS), all_sources).to_pylist()
-    other_names = format_sources(pa.table([other_datasets, other_keys], NAME_COLUMNS), all_sources).to_pylist()
+    names, other_names = (
+        format_sources(videos[:_MAX_EXAMPLES].select(columns).rename_columns(NAME_COLUMNS), all_sources).to_pylist()
+        for columns in (["dataset", "source_key"], ["other_dataset_first", "other_key_first"])
+    )
     examples = "; ".join(
         f"{copy!r} shares footage with {other!r}" for copy, other in zip(names, other_names, strict=True)
     )
-    condition = f"source_key = '{other_keys[0].replace(*_QUOTE_ESCAPE)}'"
-    if other_names[0] != other_keys[0]:
-        condition = f"dataset = '{other_datasets[0].replace(*_QUOTE_ESCAPE)}' AND {condition}"
     return (
-        f"the condition selects {pluralize(len(pairs), 'duplicate', grouped=True)} of footage that it excludes: {examples}"
-        f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to exclude videos together with their duplicates, use {FUNCTION}, as in: "
-        f"NOT {FUNCTION}({condition})"
+        f"the condition selects {pluralize(len(videos), 'duplicate', grouped=True)} of footage that it excludes: "
+        f"{examples}{'; …' * (len(videos) > _MAX_EXAMPLES)}"
     )
-
-
-def _split_conjunction(connection: duckdb.DuckDBPyConnection, where: str) -> Iterator[str]:
-    """Yield the terms that a condition joins by ``AND``, or the whole condition if DuckDB cannot serialise it.
-
-    This separates a limit on quality from a name beside it, so that the limit does not count as naming footage.
-    """
-
-    def call(function: str, text: str) -> str:
-        return str(connection.execute(f"SELECT {function}(?::VARCHAR)", [text]).fetchall()[0][0])
-
-    def list_terms(node: Any) -> list[Any]:
-        is_and = node["type"] == "CONJUNCTION_AND"
-        return [term for child in node["children"] for term in list_terms(child)] if is_and else [node]
-
-    query = json.loads(call("json_serialize_sql", f"SELECT (\n{where}\n)"))
-    if query["error"]:
-        yield f"\n{where}\n"
-        return
-
-    # Turn each term back into SQL by making it the only expression of the parsed query.
-    select_list = query["statements"][0]["node"]["select_list"]
-    for term in list_terms(select_list[0]):
-        select_list[:] = [term]
-        yield call("json_deserialize_sql", json.dumps(query)).removeprefix("SELECT ")

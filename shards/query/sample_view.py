@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.dataset as ds
 
 from faceloom.errors import UserError
@@ -21,10 +22,19 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
         scope: Which samples are included. With None, all rows are, including rejected videos.
         on: The key columns, if the view is the right side of a left join. They are added to ``columns``, and a query
             that needs no others reads no rows.
+        null_fields: Further columns, which are null in every row.
     """
 
-    def __init__(self, table: SampleTable, columns: Sequence[str], scope: Scope | None, on: Sequence[str] = ()) -> None:
-        super().__init__(table.schema.empty_table().select([*on, *columns]))
+    def __init__(
+        self,
+        table: SampleTable,
+        columns: Sequence[str],
+        scope: Scope | None,
+        on: Sequence[str] = (),
+        null_fields: Sequence[pa.Field] = (),
+    ) -> None:
+        super().__init__(pa.schema([*map(table.schema.field, [*on, *columns]), *null_fields]).empty_table())
+        self._null_fields = {field.name: field for field in null_fields}
         self._table = table
         self._scope = scope
         self._on = set(on)
@@ -40,12 +50,17 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
             name for name in self.schema.names if not columns or name in columns or mentions_columns(condition, [name])
         ]
 
+        # Null columns are as long as the ids.
+        stored_names = ["clip_id" if name in self._null_fields else name for name in names]
+
         # The third argument lists the blocks to read: none if only the keys are needed, and otherwise all.
         try:
-            rows = self._table.read(names, self._scope, () if self._on.issuperset(names) else None)
+            rows = self._table.read(stored_names, self._scope, () if self._on.issuperset(names) else None)
         except UserError as error:
             self.error = error
             raise
+        for field in self._null_fields.values():
+            rows = rows.append_column(field, pa.nulls(len(rows), field.type))
         return ds.dataset(rows).scanner(columns=columns, **options)
 
 

@@ -173,12 +173,13 @@ def read_traits(root: Path, record: DatasetRecord) -> SampleTraits:
 
 
 def mask_matching_samples(
-    table: "SampleTable", traits: SampleTraits, where: str | None, *, may_be_none: bool = False
+    table: "SampleTable", traits: SampleTraits, where: str | None, *, may_be_none: bool = False, is_saved: bool = False
 ) -> npt.NDArray[np.bool_]:
     """Return a mask of the samples that meet an SQL condition, or of all samples if ``where`` is None.
 
     Args:
         may_be_none: Whether it is acceptable that no sample meets the condition.
+        is_saved: Whether the condition was accepted earlier, so that it may name people who have left the dataset.
 
     Raises:
         UserError: If the condition is invalid, or if no sample meets it and that is not acceptable.
@@ -187,7 +188,7 @@ def mask_matching_samples(
         return np.ones(len(traits), bool)
     from faceloom.shards.query.where import select_ids  # DuckDB is slow to import
 
-    is_match = traits.mask_samples(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
+    is_match = traits.mask_samples(select_ids(table, where, is_saved=is_saved)) if len(traits) else np.zeros(0, bool)
     if not (is_match.any() or may_be_none):
         raise UserError(f"no sample satisfies the condition: {where}")
     return is_match

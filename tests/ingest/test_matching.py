@@ -121,7 +121,7 @@ SPLITS = "video,split,score,fold\na_proxy,test,0.9,0\nother,train,0.1,1\ncamera,
 )
 def test_a_condition_that_selects_a_copy_of_an_excluded_video_is_refused(dataset, tmp_path, where, scope, copy):
     join_table(dataset, table(dataset, SPLITS))
-    with pytest.raises(UserError, match=f"{copy!r} shares footage .* NOT with_copies"):
+    with pytest.raises(UserError, match=f"(?s){copy!r} shares footage .* NOT with_copies"):
         repack(dataset, tmp_path / "out", 9, where=where, scope=scope)
     with pytest.raises(UserError, match="shares footage"):
         faceloom.open(dataset).samples(where=where, scope=scope)

@@ -5,12 +5,13 @@ from pathlib import Path
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import committed_blocks
-from faceloom.exports.record import ExportRecord
+from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.selection.quota import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.targets.shapes import window_seconds
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.query.vocabulary import RefusedCondition
 
 
 def choose_clips(
@@ -22,15 +23,20 @@ def choose_clips(
         The ids of the chosen clips of each block, or None if all are exported; and the choice to store in the export,
         or None if there is no selection.
     """
+    is_saved = record.where is not None and record.where == _read_saved_condition(out)
     if record.selection is None:
-        return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
+        return None if record.where is None else _find_matching_clips(
+            dataset, base, record.where, out, is_saved=is_saved
+        ), None
     durations_s = [record.target.count_written_frames(length) / record.target.fps for length in record.lengths]
     if longer_s := config.window.longer_s:
         # With `window.longer_s`, a clip may outlast its sample, so the sample's duration does not tell the clip's.
         # Count every clip as the longest that both the export and the dataset allow.
         durations_s = [min(durations_s[-1], max(longer_s, window_seconds(config)) + 1 / record.target.fps)]
     committed = committed_blocks(out, base.manifest.blocks)
-    choice = select_export_clips(dataset, base, out, record.selection, record.where, durations_s, committed)
+    choice = select_export_clips(
+        dataset, base, out, record.selection, record.where, durations_s, committed, is_saved=is_saved
+    )
     return choice.blocks, choice
 
 
@@ -42,7 +48,17 @@ def read_chosen_clips(out: Path, record: ExportRecord, base: DatasetRecord) -> t
     return tuple(previous_choice.get(block, frozenset()) for block in range(base.manifest.blocks))
 
 
-def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
+def _read_saved_condition(out: Path) -> str | None:
+    """Return the condition that an export has stored, or None if it has none, or is new."""
+    try:
+        return read_record(out).where
+    except FileNotFoundError:
+        return None
+
+
+def _find_matching_clips(
+    dataset: Path, base: DatasetRecord, where: str, out: Path, *, is_saved: bool
+) -> tuple[frozenset[str], ...]:
     """Return for each block the samples that meet ``where``, plus the dropped ones that met it when they were exported.
 
     Raises :class:`UserError` if no sample meets it and the export has no committed block.
@@ -51,7 +67,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 
     table = SampleTable(dataset, base)
     previous_choice = read_previous_choice(out, committed_blocks(out, base.manifest.blocks))
-    if not (matching_ids := frozenset(select_ids(table, where).to_pylist())) and not previous_choice:
+    if not (matching_ids := frozenset(select_ids(table, where, is_saved=is_saved).to_pylist())) and not previous_choice:
         raise UserError(f"no sample matches the condition: {where}")
     dropped_ids = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
     matching_ids = matching_ids.union(*(clip_ids & dropped_ids for clip_ids in previous_choice.values()))
@@ -60,11 +76,11 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 
 
 def selects_excluded_footage(dataset: Path, base: DatasetRecord, where: str) -> bool:
-    """Return whether a condition is refused because it excludes a video by name, but selects a duplicate of that video."""
-    from faceloom.shards.query.where import SelectsExcludedFootage, select_ids  # DuckDB is slow to import.
+    """Return whether a condition is refused for a duplicate of a video that it excludes, or for a name of a person."""
+    from faceloom.shards.query.where import select_ids  # DuckDB is slow to import.
 
     try:
         select_ids(SampleTable(dataset, base), where)
     except UserError as error:
-        return isinstance(error, SelectsExcludedFootage)
+        return isinstance(error, RefusedCondition)
     return False

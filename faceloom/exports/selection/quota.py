@@ -102,6 +102,8 @@ def select_export_clips(
     where: str | None,
     seconds: Sequence[float],
     committed_blocks: Collection[int],
+    *,
+    is_saved: bool = False,
 ) -> ExportClipChoice:
     """Select the clips for an export, keeping the selection of earlier runs as the module's rules describe.
 
@@ -113,6 +115,7 @@ def select_export_clips(
         seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
             into its sample.
         committed_blocks: The blocks that have already been extracted.
+        is_saved: Whether the export has stored the condition, which may then name people who have left the dataset.
 
     Raises:
         UserError: If ``where`` is invalid, or matches nothing while no block is committed; if the dataset has no
@@ -122,7 +125,7 @@ def select_export_clips(
     # ``traits`` has the id, duration, person and source of each sample. All masks below are over its rows.
     traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
-    is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_blocks))
+    is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_blocks), is_saved=is_saved)
     ids_by_block = [
         rows["clip_id"].combine_chunks() for rows in LedgerTable(dataset, range(base.manifest.blocks)).iter_samples()
     ]

@@ -27,6 +27,7 @@ from faceloom.text.encoding import NotUnicode
 
 BARE = "name"
 """The heading that stands in for the one that a list lacks."""
+NEEDLESS_IN_MIX = "in a mix, a dataset without any of the listed videos does not need the table"
 _FILE_AND_LABEL_PATTERN = re.compile(
     rf"(.+?(?:{'|'.join(map(re.escape, sorted(VIDEO_SUFFIXES)))}))\s+(.+)", re.IGNORECASE
 )
@@ -154,8 +155,8 @@ def _is_video_file(text: str) -> bool:
 def make_no_header_error(path: Path) -> NoHeader:
     """Create the error for a file in which no names of samples or videos were found."""
     return NoHeader(
-        f"{path} has no clip_id or video column, and none of its lines is the name of a video in this dataset; if it "
-        "has several columns, add a header line such as: video,split"
+        f"{path} has no clip_id or video column, and none of its lines is the name of a video in this dataset; "
+        f"{NEEDLESS_IN_MIX}; if the file has several columns, add a header line such as: video,split"
     )
 
 

@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.features.columns.cells import MANGLED_ID_MESSAGE, is_mangled_id, parse_column, read_cell_text
 from faceloom.features.columns.hidden_names import refuse_videos_in_labels, refuse_videos_in_unknown_names
 from faceloom.features.columns.names import find_taken_columns, to_column_name
-from faceloom.features.columns.rows import make_no_header_error, read_entries, split_off_labels
+from faceloom.features.columns.rows import NEEDLESS_IN_MIX, make_no_header_error, read_entries, split_off_labels
 from faceloom.features.joins.matching import (
     RowMatcher,
     RowMatches,
@@ -382,7 +382,9 @@ def _refuse_unmatched_rows(
         takedown_remark = ", or was taken down" if read_takedown_keys(root) else ""
         remedy = f"it {miss.hint}; " * bool(miss.hint)
         remedy += (
-            "no row matches this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
+            f"no row matches this dataset; {NEEDLESS_IN_MIX}"
+            if (matches.entry_of < 0).all()
+            else "to skip such rows, add --skip-unknown"
         )
         raise make_error(miss, f"is not a sample or video of {root}{takedown_remark}{count_remark}; {remedy}")
 
