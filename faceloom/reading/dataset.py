@@ -31,6 +31,7 @@ from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import summarise_reasons
 from faceloom.shards.format.dataset_path import find_dataset
+from faceloom.shards.query.vocabulary import Vocabulary, read_vocabulary
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 from faceloom.usable.samples import UsableSamples, Work, find_usable_samples
@@ -287,6 +288,10 @@ class Dataset:
     def find_usable(self, scope: Scope, where: str | None = None, work: Work = "new") -> UsableSamples:
         """Find the samples that may be used now. Every method that selects samples starts here."""
         return self.usable_in_mix or find_usable_samples([self.path], scope, work=work, where=where)[0]
+
+    def read_vocabulary(self, where: str) -> Vocabulary:
+        """Read the people and the joined columns that a condition may name in a mix with this dataset."""
+        return read_vocabulary(SampleTable(self.path), where)
 
     def read_checksum(self) -> str:
         """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""

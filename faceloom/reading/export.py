@@ -24,6 +24,7 @@ from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.shards.contents.table import Scope
 from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShape, ClipShardList, read_clip_shards
 from faceloom.shards.format.dataset_path import is_build, lacks_file
+from faceloom.shards.query.vocabulary import Vocabulary
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
@@ -62,6 +63,9 @@ class ExportDataset(Dataset):
     The only scope is ``"training"``. :class:`ExportTable` describes the columns.
     """
 
+    vocabulary_in_mix: Vocabulary | None = None
+    """Set by a mix, on a copy that serves one call: what the condition may name in any member."""
+
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
 
@@ -76,7 +80,7 @@ class ExportDataset(Dataset):
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples`, in the order in which :meth:`torch` indexes the samples."""
-        table = ExportTable(self.path, self.read_shard_list(scope))
+        table = ExportTable(self.path, self.read_shard_list(scope), self.vocabulary_in_mix)
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
@@ -127,7 +131,7 @@ class ExportDataset(Dataset):
             from faceloom.reading.export_reader import ExportShardReader, ShardRun, restore_shard_runs
             from faceloom.reading.sample_dataset import SampleDataset
 
-        table = ExportTable(self.path, shard_list := self.read_shard_list(scope))
+        table = ExportTable(self.path, shard_list := self.read_shard_list(scope), self.vocabulary_in_mix)
 
         # A `ShardRun` lists the selected samples of one shape in one tar. None selects all samples, and an empty list
         # selects none.
@@ -153,6 +157,10 @@ class ExportDataset(Dataset):
                 "start a new run"
             )
         return SampleDataset(reader, reader.shapes, decoder)
+
+    def read_vocabulary(self, where: str) -> Vocabulary:
+        """Read the people and the joined columns that a condition may name in a mix with this export."""
+        return ExportTable(self.path, self.read_shard_list()).read_vocabulary(where)
 
     def read_checksum(self) -> str:
         """Read the checksum of the list of shards, by which a mix recognises an export that is listed twice."""

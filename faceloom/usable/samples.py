@@ -24,6 +24,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import make_left_out_rows
 from faceloom.shards.decisions.stills import StillRow, resolve_still_decisions
 from faceloom.shards.format.unfinished import refuse_unfinished_build
+from faceloom.shards.query.vocabulary import Vocabulary, read_vocabulary
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.usable.takedowns import find_put_back, find_taken_down_elsewhere
 
@@ -53,6 +54,7 @@ class UsableSamples:
     table: SampleTable
     scope: Scope
     where: str | None = None
+    vocabulary: Vocabulary | None = None
     exclusions: list[str] = field(default_factory=list)
 
     @cached_property
@@ -62,7 +64,7 @@ class UsableSamples:
             return None
         from faceloom.shards.query.where import select_ids
 
-        return select_ids(self.table, self.where, self.scope)
+        return select_ids(self.table, self.where, self.scope, vocabulary=self.vocabulary)
 
     @cached_property
     def left_out(self) -> pa.Table:
@@ -109,6 +111,7 @@ def find_usable_samples(
     *,
     work: Work = "new",
     where: str | None = None,
+    vocabulary: Vocabulary | None = None,
     held_out: "HeldOutSamples | None" = None,
     others: Sequence[Path] = (),
     searches_buckets: bool = False,
@@ -124,6 +127,7 @@ def find_usable_samples(
     Args:
         datasets: The folders of different datasets, or new tables of their samples.
         where: An SQL condition that the samples must meet.
+        vocabulary: The people and joined columns that it may name. By default, those of any of the datasets.
         held_out: The validation data of a training run.
         others: Further datasets of the same run, whose takedowns count too.
         searches_buckets: Whether the original of a repack may be looked for in remote storage.
@@ -133,7 +137,9 @@ def find_usable_samples(
         UserError: If a file is lost or damaged, or if a dataset is unfit for this kind of work.
     """
     tables = [dataset if isinstance(dataset, SampleTable) else SampleTable(dataset) for dataset in datasets]
-    results = [UsableSamples(table, scope, where) for table in tables]
+    if where is not None and vocabulary is None:
+        vocabulary = Vocabulary.join(read_vocabulary(table, where) for table in tables)
+    results = [UsableSamples(table, scope, where, vocabulary) for table in tables]
     for table in tables if scope != "stored" else ():
         refuse_unfit_dataset(table.root, work, table.record, searches_buckets=searches_buckets)
         table.sources.exclude(find_put_back(table), is_barred=True)
@@ -194,7 +200,7 @@ def _compare_datasets(
         from faceloom.shards.query.where import list_excluded_ids
 
         try:
-            return list_excluded_ids(tables[index], str(where))
+            return list_excluded_ids(tables[index], str(where), results[index].vocabulary)
         except UserError as error:
             if str(tables[index].root) not in str(error):
                 error.args = (f"{tables[index].root}: {error}",)
@@ -203,7 +209,15 @@ def _compare_datasets(
     # Takedowns come first, so that no sample is left out in favour of one that is barred.
     for index, rows in enumerate(find_taken_down_elsewhere(tables, others)):
         exclude(index, _Exclusion(rows, "that another dataset has taken down", is_barred=True))
-    copies_by_index = find_cross_dataset_copies(dict(enumerate(tables)), None if where is None else list_excluded)
+    excluded_ids = [] if where is None else [list_excluded(index) for index in range(len(tables))]
+    if any(map(len, excluded_ids)):
+        from faceloom.usable.excluded import find_excluded_elsewhere
+
+        for index, rows in find_excluded_elsewhere(tables, excluded_ids):
+            exclude(index, _Exclusion(rows, "whose footage the condition excludes in another dataset", is_barred=True))
+    copies_by_index = find_cross_dataset_copies(
+        dict(enumerate(tables)), excluded_ids.__getitem__ if excluded_ids else None
+    )
     for index, copies in copies_by_index.items():
         exclude(index, _Exclusion(copies.barred, "whose footage was dropped in another dataset", is_barred=True))
         exclude(index, _Exclusion(copies.redundant, "whose footage another dataset supplies", is_barred=False))

@@ -1,6 +1,7 @@
 """A condition means what it says, and the advice of each refusal works."""
 
 import re
+import shlex
 
 import pyarrow as pa
 import pytest
@@ -22,7 +23,7 @@ from faceloom.takedown.findings import Request
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built, video
 from tests.exports.empty_exports import export
 from tests.ingest.user_tables import table
-from tests.shards.casts import Role, cast, scene
+from tests.shards.casts import Role, cast, in_file, scene
 from tests.takedown.datasets import take
 
 EVERYBODY = {"anna", "bea", "nameless", "nobody"}
@@ -175,3 +176,30 @@ def test_the_correction_for_a_test_folder_keeps_the_duplicates_of_other_folders(
 @pytest.mark.parametrize("where", ["person =", "person = 'bea'), (true", "with_copies()", "with_copies(true, true)"])
 def test_an_invalid_condition_is_the_users_error(talks, where):
     assert "--where" in refuse(talks, where)
+
+
+def test_one_member_of_a_mix_may_know_a_name_and_two_must_agree_on_it(tmp_path):
+    first = cast(tmp_path / "a", in_file("1:a", listed("anna")), in_file("1:b", listed("bea")))
+    again = in_file("1:b", scene("again", Role("p7")))
+    roots = [first, cast(tmp_path / "b", in_file("1:c", scene("later", Role("p8", name="feb/anna"))), again)]
+    assert select(roots, "person <> 'bea'") == {"anna", "later"}
+    assert select(roots, "person_name = 'bea'") == {"bea"}
+    assert "write 'set/bea'" in refuse(roots, "person <> 'Bea'")
+    assert refuse(roots, "person = 'anna'").endswith("'feb/anna', 'set/anna'")
+    assert select(roots, "person = 'feb/anna'") == {"later"}
+
+
+def test_a_list_that_is_joined_to_one_member_keeps_its_copies_out_of_a_mix(tmp_path, run, caplog):
+    exam = video("exam.mp4", (32, 40), (33,))
+    roots = [built(tmp_path / "a", PROXY), built(tmp_path / "b", CAMERA, OTHER, exam)]
+    join_table(roots[0], table(roots[0], "a_proxy.mp4\nexam.mp4", "test.txt"), skip_unknown=True)
+    assert select(roots, "test IS NULL") == select(roots, "NOT with_copies(test)") == {"other.mp4", "exam.mp4"}
+    assert run(*shlex.split(caplog.messages[-1].rpartition("run: faceloom ")[2]))[0] == 0
+    assert select(roots, "NOT with_copies(test)") == {"other.mp4"}
+    assert "tset" in refuse(roots, "NOT with_copies(tset)")
+
+
+def test_an_excluded_video_without_samples_bars_the_same_file_in_a_mix(tmp_path):
+    first = cast(tmp_path / "a", in_file("1:a", scene("exam")), in_file("1:b", listed("bea")))
+    second = cast(tmp_path / "b", in_file("1:a", scene("again", Role("p7"))), in_file("1:c", listed("anna")))
+    assert select([first, second], "source_key <> 'exam'") == {"bea", "anna"}

@@ -25,9 +25,9 @@ def choose_clips(
     """
     is_saved = record.where is not None and record.where == _read_saved_condition(out)
     if record.selection is None:
-        return None if record.where is None else _find_matching_clips(
-            dataset, base, record.where, out, is_saved=is_saved
-        ), None
+        if record.where is None:
+            return None, None
+        return _find_matching_clips(dataset, base, record.where, out, is_saved=is_saved), None
     durations_s = [record.target.count_written_frames(length) / record.target.fps for length in record.lengths]
     if longer_s := config.window.longer_s:
         # With `window.longer_s`, a clip may outlast its sample, so the sample's duration does not tell the clip's.

@@ -29,6 +29,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
+from faceloom.shards.query.vocabulary import Vocabulary
 from faceloom.usable.copies import read_input_stamps
 from faceloom.usable.samples import ComparisonCache, find_usable_samples, refuse_unfit_dataset
 
@@ -310,11 +311,17 @@ class DatasetMix(Dataset):
         """Return shallow copies of the members for one call, each with the samples that the mix may use."""
         members = [copy.copy(dataset) for dataset in self.datasets]
 
+        # A condition may name a person or a joined column that only one member has.
+        vocabulary = None if where is None else Vocabulary.join(member.read_vocabulary(where) for member in members)
+        for member in members:
+            if isinstance(member, ExportDataset):
+                member.vocabulary_in_mix = vocabulary
+
         # Exports are not compared, because they lack the tables that identify their footage.
         datasets = [member for member in members if not isinstance(member, ExportDataset)]
         with explain_missing_package("where="):
             roots = [dataset.path for dataset in datasets]
-            results = find_usable_samples(roots, scope, where=where, cache=self._comparison)
+            results = find_usable_samples(roots, scope, where=where, vocabulary=vocabulary, cache=self._comparison)
         for dataset, usable in zip(datasets, results, strict=True):
             dataset.usable_in_mix = usable
         return members
