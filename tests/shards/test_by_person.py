@@ -121,7 +121,7 @@ def test_shares_and_caps_count_by_name_or_else_by_id_and_an_own_name_wins(panel,
 
 
 def test_repack_takes_the_face_tracks_of_its_samples_along_and_apply_all_face_tracks(panel, tmp_path):
-    repack(panel, tmp_path / "some", 1, shuffle=0, where="person != 'anna'")
+    repack(panel, tmp_path / "some", 1, shuffle=0, where="person != 'anna' AND person IS NOT NULL")
     apply(panel, tmp_path / "frontal", overrides=["motion.max_yaw_deg=20"])
     assert verify(tmp_path / "some") == verify(tmp_path / "frontal") == []
     assert read_people(tmp_path / "some")["person"].to_pylist() == ["bo", "cy"]
