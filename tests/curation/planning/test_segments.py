@@ -4,6 +4,7 @@ import math
 from dataclasses import replace
 from fractions import Fraction
 from itertools import pairwise, product
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from faceloom.curation import preflight
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.execution import workers
-from faceloom.curation.ledger import read_ledger
+from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline import fetch
 from faceloom.curation.planning import blocks as _blocks
@@ -21,9 +22,11 @@ from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.segments import compute_segment_s
 from faceloom.curation.planning.worker_memory import estimate_samples_per_video
 from faceloom.curation.preflight import prepare_plan
+from faceloom.curation.rules.outcome import Kept
+from faceloom.curation.run import Runner
 from faceloom.curation.stored_settings import store_config
 from faceloom.host.messages.progress_hook import use_progress_display
-from faceloom.runtime.progress import Progress, describe, read_state
+from faceloom.runtime.progress import Progress, describe, format_count, read_state
 from faceloom.shards.catalogue import tables as catalogue
 from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.verify import verify
@@ -316,3 +319,17 @@ def test_a_later_plan_opens_no_catalogued_block_and_makes_no_known_clip(footage,
     monkeypatch.setattr(Clip, "__post_init__", lambda clip: made.add(clip.source_key))
     assert len(to_do(footage.plan(clips, earlier=footage.plan(clips)))) == 3
     assert made == {"200"}
+
+
+def test_the_progress_of_a_run_counts_its_new_videos(footage):
+    footage.carry_out(footage.plan([old := footage.clip("100")]))
+    plan = footage.plan([footage.clip("120"), old, footage.clip("20")])
+    runner = Runner.__new__(Runner)
+    runner.plan, runner.watch, runner.progress = plan, Mock(), Progress(plan.record.manifest.clips)
+    runner.undecided_s, runner.open_ids = {}, {}
+    counts = []
+    for _, clips in runner.blocks():
+        for clip in clips:
+            runner.decided(clip, Decision(clip, Kept()))
+            counts.append(format_count(runner.progress.state()))
+    assert counts == ["0 of 2 videos", "1 of 2 videos", "2 of 2 videos"]
