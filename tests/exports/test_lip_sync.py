@@ -29,8 +29,11 @@ from faceloom.exports.checks.folder_check import check
 from faceloom.exports.clip_files import list_possible_files
 from faceloom.exports.clips.stabiliser import LandmarkSteadier
 from faceloom.exports.options import ExportOptions
+from faceloom.exports.outcomes import store_record
 from faceloom.exports.plan import prepare
+from faceloom.exports.record import read_record
 from faceloom.exports.registry import TARGETS
+from faceloom.exports.relocate_script import sign
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.lists import write_all_lists
 from faceloom.landmarks.landmarker import Box, Landmarker, landmarker_file
@@ -388,3 +391,19 @@ def test_the_memory_for_aligning_a_take_is_not_that_of_its_frames(exports, tmp_p
         tracemalloc.stop()
         assert outcome["frames"] > 25 * seconds
     assert peaks[1] - peaks[0] < 0.1 * (12 * 25) * (512 * 512 * 1.5)
+
+
+@pytest.mark.parametrize("edited_name", ["README.md", "syncnet.yaml"])
+def test_an_export_of_revision_2_gets_the_corrected_commands_unless_they_are_edited(tmp_path, edited_name):
+    dataset, _ = film_take(tmp_path, LATENTSYNC, 2.8)
+    out = tmp_path / "out"
+    update(dataset, out, LATENTSYNC)
+    current = {name: (out / name).read_bytes() for name in ("README.md", "syncnet.yaml")}
+    (out / "README.md").write_bytes(sign(b"outdated\n", "<!-- {} -->"))
+    (out / "syncnet.yaml").write_bytes(sign(b"data: {}\n"))
+    (out / edited_name).write_bytes(edited := (out / edited_name).read_bytes() + b"# mine\n")
+    store_record(out, read_record(out).model_copy(update={"revision": 2}))
+
+    assert prepare(dataset, out, LATENTSYNC, ExportOptions()).finished
+
+    assert {name: (out / name).read_bytes() for name in current} == current | {edited_name: edited}

@@ -5,16 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import store_record
-from faceloom.exports.plan import prepare
 from faceloom.exports.record import EXPORT_REVISION, read_record
-from faceloom.exports.relocate_script import sign
 from tests import fetched
 from tests.archives import unpack
-from tests.exports.coded_footage import InProcess
 from tests.exports.numbered_footage import export
-from tests.exports.test_lip_sync import film_take
 from tests.stored_data.content import done, files
 from tests.stored_data.make_builds import FOOTAGE
 
@@ -82,19 +77,3 @@ def test_edited_bucket_lists_stay(run):
     assert read_record(out).revision == EXPORT_REVISION
     assert files(out, "*.jsonl") == lists
     assert not list(out.glob("*.edited-*"))
-
-
-@pytest.mark.parametrize("edited_name", ["README.md", "syncnet.yaml"])
-def test_an_export_of_revision_2_gets_the_corrected_commands_unless_they_are_edited(tmp_path, edited_name, task_file):
-    dataset, _ = film_take(tmp_path, "latentsync", 2.8)
-    out = tmp_path / "out"
-    InProcess(prepare(dataset, out, "latentsync", ExportOptions()), lambda _: None).run({})
-    current = {name: (out / name).read_bytes() for name in ("README.md", "syncnet.yaml")}
-    (out / "README.md").write_bytes(sign(b"outdated\n", "<!-- {} -->"))
-    (out / "syncnet.yaml").write_bytes(sign(b"data: {}\n"))
-    (out / edited_name).write_bytes(edited := (out / edited_name).read_bytes() + b"# mine\n")
-    store_record(out, read_record(out).model_copy(update={"revision": 2}))
-
-    assert prepare(dataset, out, "latentsync", ExportOptions()).finished
-
-    assert {name: (out / name).read_bytes() for name in current} == current | {edited_name: edited}
