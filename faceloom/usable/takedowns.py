@@ -23,6 +23,7 @@ from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.receipts import COLUMNS, PERSON_COLUMNS, TakedownKeys, key_of, read_takedown_keys
 from faceloom.shards.side_tables.relations import concat_relations
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
 from faceloom.storage.urls import is_remote
 
 logger = getLogger(__name__)
@@ -39,7 +40,7 @@ def find_put_back(table: SampleTable) -> pa.Table:
     not checked, because finding a receipt that the restored inventory lacks takes a listing.
     """
     record = table.record
-    if is_remote(table.root) or not record.complete:
+    if is_remote(table.root) or not record.complete or not (table.root / RECEIPTS_FOLDER).is_dir():
         return left_out.SCHEMA.empty_table()
     untouched_states = {record.checksum, *record.continues} - {removal.base for removal in record.removals}
     if not any(receipt.samples and receipt.base in untouched_states for receipt in table.receipts):
