@@ -1,7 +1,7 @@
 """The weights that ship with Faceloom, in all their versions.
 
 The folder ``fitted/`` holds the weights as ``NAME.VERSION.SUFFIX``, and their provenance as
-``NAME.VERSION.about.json``. A released version is never changed or removed, because datasets refer to it.
+``NAME.VERSION.about.json``. A shipped version is never changed or removed, because datasets refer to it.
 ``bench/fitting/refitting.py`` writes a new version, called a *refit*.
 """
 

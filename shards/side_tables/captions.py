@@ -168,8 +168,8 @@ def _make_block_table(root: Path, block: int, version: str | None = None) -> pa.
 def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
     """Return for each block a string that changes with the content of its captions file, and is empty if it has none.
 
-    The ledger's checksums cannot serve as versions, because captions change while the ledger stays the same. Older
-    versions of Faceloom may change them too. If the folder cannot be listed, all blocks get :data:`_UNKNOWN_VERSION`.
+    The ledger's checksums cannot serve as versions, because captions change while the ledger stays the same. If the
+    folder cannot be listed, all blocks get :data:`_UNKNOWN_VERSION`.
     """
     if not str(root).startswith(("http://", "https://")):  # a web server need not list its files
         with suppress(OSError):
