@@ -2,7 +2,8 @@
 
 The core runs without the add-ons. It asks for one of these names only when the user has passed an add-on's option, or
 when it meets data that an add-on has written. The name's module is imported at that moment, so use a name as
-``add_ons.NAME``, and do not import it from here.
+``add_ons.NAME``, and do not import it from here. The modules of ``faceloom/cli/`` lie above both, and import an add-on
+inside the function that needs it.
 """
 
 from importlib import import_module

@@ -135,6 +135,8 @@ class BuildSetup:
         validate_stills_option(request, self.config)
         with self._suggest_rebuild_on_conflict():
             self.export = open_export(request, self.config)
+        if self.export is not None and request.stills:  # A number that is only inherited needs no export that takes it.
+            self.export.check_takes_stills()
         self.prompts = BuildPrompts(request, self.reused_datasets, new=self._stored_settings is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)

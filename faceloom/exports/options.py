@@ -1,7 +1,8 @@
 """The options of an export, each declared once with its flag, its default and how it is saved.
 
 ``export-clips`` and ``build --for`` both make an :class:`ExportOptions`. Saving, inheriting, comparing and printing the
-options walk its fields, so a new option needs a field here, a key in ``record.py``, and a parameter of the commands.
+options walk its fields, so a new option needs a field here, a key in ``record.py``, and a parameter of the commands,
+which ``faceloom build`` and ``faceloom.build`` hand to ``select_passed``.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

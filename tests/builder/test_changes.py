@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from rich.console import Console
 
 from faceloom import Limit, Measure
 from faceloom.audit.prediction.records import GainEstimate
@@ -17,11 +18,14 @@ from faceloom.builder.changes import (
     resolve_recipe_config,
     suggest_rebuild_command,
 )
+from faceloom.builder.export import choose_clip_format, open_export
 from faceloom.builder.forecast.work import list_unknown_costs
 from faceloom.builder.outputs import BuildOutputs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
+from faceloom.builder.setup import BuildSetup
 from faceloom.builder.summary import advice
+from faceloom.captions.prompts.view import ClipFormat
 from faceloom.config import leaves, values
 from faceloom.curation.config import with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
@@ -253,3 +257,12 @@ def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tm
     built = recorded(BuildRecipe(config=config, overrides=overrides))
     by_hardware = {"flow": {"device", "quick"}}
     assert built.model_dump(exclude=by_hardware) == wanted.model_dump(exclude=by_hardware)
+
+
+@pytest.mark.parametrize("target", [None, "latentsync"])
+def test_stills_that_a_rebuild_only_inherits_need_no_trainer_that_takes_them(tmp_path, target):
+    inherited = BuildRequest(Path("talks"), tmp_path, target, stills=5)
+    config = inherited.recipe.make_config()
+    assert choose_clip_format(open_export(inherited, config), config).fps == (25 if target else ClipFormat().fps)
+    with pytest.raises(UserError, match="--stills requires a trainer"):
+        BuildSetup(inherited, Console(quiet=True))

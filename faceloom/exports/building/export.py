@@ -64,8 +64,10 @@ class BuildExport:
             target = options.make_target(request.target)
             crops = resolve_export_crops(target, options.size, options.framing, config.export, lengths)
             self.clips = RequestedClips(options, target, lengths, crops)
-        if request.stills:
-            check_takes_stills(request)
+
+    def check_takes_stills(self) -> None:
+        """Raise :class:`UserError` unless the requested export, or else the existing one, can include stills."""
+        check_takes_stills(self._request)
 
     @staticmethod
     def inherit_target(request: BuildRequest) -> BuildRequest:

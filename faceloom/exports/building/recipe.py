@@ -155,16 +155,10 @@ class TrainerRecipe:
         options = self.options
         if (build / EXPORT_FOLDER / EXPORT_RECORD_NAME).exists():
             record = read_record(build / EXPORT_FOLDER)
-
-            # This is kept even for another trainer, which would otherwise train on the held-out people.
-            if options.hold_out_people is None:
-                options = replace(options, hold_out_people=record.hold_out_people)
             if record.trainer == self._name:
-                options = replace(
-                    options,
-                    selection=options.selection or record.selection,
-                    voice_references=options.voice_references or record.voice_references,
-                )
+                options = options.inherit(record, "build")
+            elif options.hold_out_people is None:  # Even another trainer must not train on the held-out people.
+                options = replace(options, hold_out_people=record.hold_out_people)
 
         # An export does not save where its pairs are, so the user must replace this placeholder.
         if self.target.paired and options.pairs is None:
