@@ -52,3 +52,11 @@ def test_only_an_existing_build_for_a_model_that_quotes_speech_is_transcribed_la
     assert (request.overrides, later.overrides) == (overrides[:1], overrides[1:])
     with pytest.raises(UserError, match="langauge"):
         later.check(CurationConfig())
+
+
+def test_the_settings_of_late_transcripts_are_checked_beside_the_measures_of_the_build(tmp_path):
+    config = BuildRequest(tmp_path, tmp_path).recipe.make_config()
+    assert config.measures
+    LateTranscripts(tmp_path, ["measures.transcript.language=de"], needed=True).check(config)
+    with pytest.raises(UserError, match="langauge"):
+        LateTranscripts(tmp_path, ["measures.transcript.langauge=de"], needed=True).check(config)

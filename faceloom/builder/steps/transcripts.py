@@ -73,7 +73,7 @@ class LateTranscripts:
     def check(self, config: CurationConfig) -> None:
         """Raise :class:`UserError` if the user's transcript settings are not valid."""
         if self.overrides:
-            with_measures(self._make_config(config), ())
+            with_measures(CurationConfig(measures=self._make_config(config).measures))
 
     def transcribe_missing(self, config: CurationConfig, console: Console, address: str | None) -> None:
         """Transcribe the samples that have no transcript yet, with the worker settings of ``config``.
