@@ -62,6 +62,7 @@ SETTINGS = {
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
 _CONNECTING = "builder.setup exports.building.step builder.steps.decisions.trims curation.repair.rebuild"
+_REJECTED = b"\0\0\0\x08skip"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
@@ -80,6 +81,13 @@ def film(*takes):
 def reupload(take):
     """The video of ``take`` with other bytes, so that only its signature shows it to be a duplicate."""
     video = film(take) + b"\0\0\0\x08free"
+    _takes[video] = (take,)
+    return video
+
+
+def rejected_upload(take):
+    """Another upload of ``take``, whose face is tracked but gives no sample."""
+    video = film(take) + _REJECTED
     _takes[video] = (take,)
     return video
 
@@ -255,11 +263,13 @@ def _recall(runner, clip):
 
 
 def _disguise(decision, takes):
-    if signature := decision.signature:
+    def disguise(signature):
         looks = len(signature.faces)
         noise = np.concatenate([np.random.default_rng(take).integers(1, 2**62, (26, 10)) for take in takes])[-looks:]
-        faces, motion = noise[:, 0].astype(np.uint64), (noise[:, 1:] % 50).astype(np.int8)
-        decision = replace(decision, signature=replace(signature, faces=faces, motion=motion))
+        return replace(signature, faces=noise[:, 0].astype(np.uint64), motion=(noise[:, 1:] % 50).astype(np.int8))
+
+    tracks = [replace(track, signature=disguise(track.signature)) for track in decision.signed_tracks]
+    decision = replace(decision, signature=decision.signature and disguise(decision.signature), signed_tracks=tracks)
     if takes[0] in OF_STRANGER and EMBEDDINGS_TABLE in (tables := decision.analysis or {}):
         rows = tables[EMBEDDINGS_TABLE]
         other = pa.array([-np.abs(each) for each in rows["embedding"].to_numpy()], rows["embedding"].type)
@@ -268,8 +278,12 @@ def _disguise(decision, takes):
 
 
 def _decide(runner, clip):
-    if (key := runner.plan.record.config_fingerprint) not in _workers:
-        _workers[key] = FaceWork(runner.plan.config), FlowWork(runner.plan.config)
+    config, key = runner.plan.config, runner.plan.record.config_fingerprint
+    if Path(clip.path).is_file() and Path(clip.path).read_bytes().endswith(_REJECTED):
+        config = config.model_copy(update={"motion": config.motion.model_copy(update={"max_roll_deg": 0.01})})
+        key += " rejecting"
+    if key not in _workers:
+        _workers[key] = FaceWork(config), FlowWork(config)
     faces, flow = _workers[key]
     faces._earlier = runner.earlier
     (first, draft), *others = faces.decide(clip)
