@@ -252,7 +252,9 @@ def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
     told = built.take_down("--person", person := built.trained("person")[0][2])
     assert "footage of short.mp4 that was rejected before any face was compared" in told
 
-    built.take_down("--person", person, "--source", "short.mp4")
+    told = built.take_down("--person", person, "--source", "short.mp4")
+    assert ("before any face was compared" in told, "duplicates of short.mp4 were not" in told) == (False, True)
+    built.take_down("--person", person, "--source", "short.mp4", "--checked")
 
     assert read_verdicts(built) == [(True, {})] * 2
 

@@ -135,7 +135,7 @@ def test_the_first_rule_that_fails_decides_and_ends_the_work(
 
 def test_a_face_that_is_tracked_and_then_rejected_has_a_signature(footage: Path, tools: FaceTools) -> None:
     clip = Clip("set", "man", str(footage / "man.mp4"))
-    selection, _ = examined(clip, tools, "motion.max_roll_deg=0.01", "analysis.skip_hopeless=false")
+    selection, _ = examined(clip, tools, "motion.max_speed_deg_s=0.01")
     (signed,) = selection.signed_tracks
     assert (selection.chosen, signed.track, signed.t0_s) == ((), None, 0)
     assert np.count_nonzero(signed.signature.faces) == 24
