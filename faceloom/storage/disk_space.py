@@ -52,6 +52,8 @@ def name_full_disk(path: Path) -> Iterator[None]:
     """Add ``path`` to the error of a full disk in the block, because a failed write to an open file names none."""
     try:
         yield
+    except UserError:
+        raise
     except Exception as error:
         if (full_disk := find_full_disk(error)) is None or full_disk.filename:
             raise

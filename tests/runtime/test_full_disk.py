@@ -89,7 +89,7 @@ def test_a_lease_that_cannot_be_written_leaves_no_file(tmp_path, monkeypatch):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(Path, "write_bytes", write_nothing)
-    with pytest.raises(UserError, match=f"{tmp_path}.*No space left"), Lease(tmp_path / "driver.json", "card"):
+    with pytest.raises(UserError, match=f"{tmp_path}: No space left"), Lease(tmp_path / "driver.json", "card"):
         pass
     assert not [*tmp_path.iterdir()]
 

@@ -19,6 +19,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter, ValidationError
 
 from faceloom.host import locks, processes
+from faceloom.storage.disk_space import name_full_disk
 from faceloom.storage.storage_errors import may_be_outage
 from faceloom.storage.urls import is_remote
 
@@ -259,7 +260,8 @@ def create(path: Path, holder: Holder) -> None:
         return
     temporary = _get_temporary_path(path, holder)
     try:
-        temporary.write_bytes(_serialise_holder(holder))
+        with name_full_disk(path):
+            temporary.write_bytes(_serialise_holder(holder))
         try:
             os.link(temporary, path)  # A link is complete from the start, and never replaces another file.
         except FileExistsError:
