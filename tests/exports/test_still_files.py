@@ -54,6 +54,7 @@ def test_no_still_shrinks_another(multiple, count, least):
 def test_photos_keep_their_pixels_when_a_small_still_comes_and_goes(tmp_path, monkeypatch, trainer, choose):
     rows, out, target = [], tmp_path / "export", TARGETS[trainer]
     monkeypatch.setattr(still_files, "resolve_still_decisions", lambda _: rows)
+    monkeypatch.setattr("faceloom.usable.samples.resolve_still_decisions", lambda _: rows)
     (stored := tmp_path / STILLS_FOLDER).mkdir()
     out.mkdir()
 
