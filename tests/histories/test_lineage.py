@@ -154,7 +154,7 @@ def test_a_run_says_how_its_repack_is_outdated(talks):
     training = repack(talks, "a", "a", of=repack(talks, "whole"))
     talks.decide("drop", 2)
     talks.put("c", 4, 5)
-    talks.write_list("path,licence", "a.mp4,unknown", "b.mp4,CC0", "c.mp4,CC0")
+    talks.write_list("path,licence", "a.mp4,CC0", "b.mp4,CC0", "c.mp4,CC0")
     talks.build()
     assert "2 samples were added" in (told := train_briefly("first", training))
     assert "out of date" not in told
