@@ -60,6 +60,12 @@ def measure(
         bool,
         typer.Option("--skip-unknown", help="Skip rows of the table that match no video or sample in the dataset."),
     ] = False,
+    allow_empty: Annotated[
+        bool,
+        typer.Option(
+            "--allow-empty", help="With --skip-unknown, join the table even if no row matches, as a mix may require."
+        ),
+    ] = False,
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace the stored values of this measure or table.")
     ] = False,
@@ -77,7 +83,13 @@ def measure(
     if bool(measures) == (table is not None):
         raise UserError("pass either --measure FILE.py:CLASS or --table FILE")
     measure_options = {"--config": source, "--set": overrides, "--address": address, "--log-file": log_file}
-    table_options = {"--name": name, "--column": columns, "--text": texts, "--skip-unknown": skip_unknown}
+    table_options = {
+        "--name": name,
+        "--column": columns,
+        "--text": texts,
+        "--skip-unknown": skip_unknown,
+        "--allow-empty": allow_empty,
+    }
     if misplaced_options := [
         option for option, value in (table_options if measures else measure_options).items() if value
     ]:
@@ -100,6 +112,7 @@ def measure(
         columns=columns or (),
         texts=texts or (),
         skip_unknown=skip_unknown,
+        allow_empty=allow_empty,
         replace=replace,
         plan=plan,
     )

@@ -98,7 +98,10 @@ class ExportTable:
             with explain_missing_package("where="):
                 from faceloom.shards.query.where import filter_rows
 
-            rows = filter_rows(rows, where, self._vocabulary or self.read_vocabulary(where), hint)
+            vocabulary = self._vocabulary or self.read_vocabulary(where)
+            root = dataset.root if dataset else self._root
+            vocabulary.refuse_unjoined_tables(root, known_columns, is_dataset=dataset is not None)
+            rows = filter_rows(rows, where, vocabulary, hint)
         return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
     def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:

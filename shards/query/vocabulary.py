@@ -6,9 +6,9 @@ A name from a list of videos is stored as ``dataset/name``. Its *bare name* is t
 import difflib
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from logging import getLogger
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -19,7 +19,7 @@ from faceloom.shards.side_tables import people
 from faceloom.shards.side_tables.measures import mentions_columns
 from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed, revert_review
-from faceloom.shards.side_tables.table_uses import TableUse, read_table_uses
+from faceloom.shards.side_tables.table_uses import TableUse, find_table_use
 
 logger = getLogger(__name__)
 
@@ -39,7 +39,8 @@ class Vocabulary:
         former_people: The ids and names from before the review, each with the id of who has their face tracks now.
         taken_down: Recognises the names of the people who were taken down.
         joined_fields: The columns of the user's tables that the condition mentions, by name.
-        partial_tables: For each of these whose table may list other datasets' videos too, how it was joined.
+        partial_tables: For each of these whose table had skipped rows, which may name other datasets' videos, how it
+            was joined.
     """
 
     people: pa.Table = field(default_factory=lambda: _NO_PEOPLE)
@@ -59,6 +60,28 @@ class Vocabulary:
             {name: column for part in parts for name, column in part.joined_fields.items()},
             {name: use for part in parts for name, use in part.partial_tables.items()},
         )
+
+    def refuse_unjoined_tables(self, root: Path, columns: Collection[str], *, is_dataset: bool = True) -> None:
+        """Raise :class:`UserError` if a member of a mix lacks a table whose skipped rows may name its videos.
+
+        Args:
+            columns: The columns that the member has.
+            is_dataset: False for an export outside of a build, to which no table can be joined.
+        """
+        for name, use in self.partial_tables.items():
+            # A labelled list that names nothing in a dataset may be read as a bare list there, without the labels.
+            if name in columns or (name == f"{use.name}_label" and use.name in columns):
+                continue
+            options = (*use.options, *(flag for flag in ("--skip-unknown", "--allow-empty") if flag not in use.options))
+            remedy = (
+                f"to join it there too, run: {use.model_copy(update={'options': options}).format_command(root)}"
+                if is_dataset
+                else "no table can be joined to an export, so open the dataset from which it was made instead"
+            )
+            raise UserError(
+                f"{root} has no column {name}, and may have videos that the table {use.name} lists, because it was joined "
+                f"to another dataset of the mix with --skip-unknown; {remedy}"
+            )
 
     def find_people(self, names: Collection[str], *, is_saved: bool = False) -> dict[str, set[str]]:
         """Return the ids of the people whom each id, name or bare name means.
@@ -117,10 +140,9 @@ def read_vocabulary(table: SampleTable, where: str) -> Vocabulary:
         for column in list(measure.arrow_schema)[1:] if measure.declaration is None else ():
             if mentions_columns(where, [column.name]):
                 joined_fields[column.name] = column
-                with suppress(UserError, OSError):  # `verify` reports damage, and the condition does not need the file.
-                    for use in read_table_uses(table.root):
-                        if use.name == measure.name and "--skip-unknown" in use.options:
-                            partial_tables[column.name] = use
+                use = find_table_use(table.root, measure.name)
+                if measure.has_skipped_rows or (measure.has_skipped_rows is None and "--skip-unknown" in use.options):
+                    partial_tables[column.name] = use
     if not mentions_columns(where, people.COLUMNS):
         return Vocabulary(joined_fields=joined_fields, partial_tables=partial_tables)
 

@@ -46,20 +46,13 @@ def select_ids(
         is_saved: Whether the condition was accepted earlier, so that it may name people who have left the dataset.
 
     Raises:
-        UserError: If the condition is invalid, or reads columns that are incomplete or out of date.
+        UserError: If the condition is invalid, or reads columns that are incomplete or out of date, or those of a table
+            that may list this dataset's videos but is not joined to it.
         RefusedCondition: If it has an unknown or ambiguous name of a person, or if it excludes a video by name, but
             selects a copy of that video which is in the scope.
     """
     _check_copies_are_known(table, where)
     vocabulary = vocabulary or read_vocabulary(table, where)
-    for name, use in vocabulary.partial_tables.items():
-        if name not in table.schema.names:
-            logger.warning(
-                "%s is null in %s; if the table also lists videos of that dataset, run: %s",
-                name,
-                table.root,
-                use.format_command(table.root),
-            )
     person_columns = _list_person_columns(table, where)
     condition = rewrite_person_tests(where, person_columns, vocabulary, is_saved=is_saved)
 
@@ -236,6 +229,8 @@ def _open_database(
         links: The tables that link copies, or none if the condition names no footage.
         vocabulary: Its joined columns are null where the dataset lacks them.
     """
+    vocabulary.refuse_unjoined_tables(table.root, table.schema.names)
+
     # ``ledger`` has all stored samples. ``#clips`` also has the rejected videos, which ``with_copies`` may name too.
     columns = list_visible_columns(table, where)
     null_fields = [field for name, field in vocabulary.joined_fields.items() if name not in table.schema.names]

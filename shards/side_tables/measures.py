@@ -123,6 +123,8 @@ class MeasureRecord(SealedRecord):
     """The sha256 of each block's file. It is empty until all are written."""
     phrases: Mapping[_Name, SearchPhrase] = Field(default_factory=dict, exclude_if=lambda phrases: not phrases)
     """The saved search phrases, by the name of their column."""
+    has_skipped_rows: bool | None = Field(default=None, exclude_if=lambda value: value is None)
+    """Whether an imported table had rows that matched nothing in the dataset, or None if that is not recorded."""
 
     @property
     def has_vectors(self) -> bool:

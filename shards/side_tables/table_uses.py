@@ -2,7 +2,7 @@
 
 A table reaches only the ledger rows that the dataset has at the time. ``tables/`` has a small JSON file for each table
 that was passed to ``faceloom measure`` or ``faceloom captions``. It holds the table's path and options but none of its
-rows, so a takedown has nothing to erase there. No result depends on these files.
+rows, so a takedown has nothing to erase there. No sample or column depends on these files.
 """
 
 import hashlib
@@ -67,12 +67,17 @@ def read_table_uses(root: Path) -> list[TableUse]:
     return sorted(uses, key=lambda use: use.blocks)
 
 
-def format_join_command(root: Path, name: str) -> str:
-    """Return the command that joins the table ``measures/<name>`` again.
+def find_table_use(root: Path, name: str) -> TableUse:
+    """Return how the table ``measures/<name>`` was joined.
 
-    If the table's path was not recorded, the command has ``FILE``.
+    If that was not recorded, the path is ``FILE``, and unknown rows count as skipped.
     """
     use = TableUse(command="measure", path="FILE", blocks=0, name=name, options=("--skip-unknown",))
     with suppress(UserError, OSError):  # `verify` reports damage.
         use = next((stored for stored in read_table_uses(root) if stored.name == name), use)
-    return f"{use.format_command(root)} --replace"
+    return use
+
+
+def format_join_command(root: Path, name: str) -> str:
+    """Return the command that joins the table ``measures/<name>`` again."""
+    return f"{find_table_use(root, name).format_command(root)} --replace"

@@ -189,14 +189,42 @@ def test_one_member_of_a_mix_may_know_a_name_and_two_must_agree_on_it(tmp_path):
     assert select(roots, "person = 'feb/anna'") == {"later"}
 
 
-def test_a_list_that_is_joined_to_one_member_keeps_its_copies_out_of_a_mix(tmp_path, run, caplog):
+@pytest.mark.parametrize("skip_unknown", [False, True])
+def test_a_list_that_is_joined_to_one_member_keeps_its_copies_out_of_a_mix(tmp_path, skip_unknown):
+    roots = [built(tmp_path / "a", PROXY), built(tmp_path / "b", CAMERA, OTHER)]
+    join_table(roots[0], table(roots[0], "a_proxy.mp4", "test.txt"), skip_unknown=skip_unknown)
+    assert select(roots, "test IS NULL") == select(roots, "NOT with_copies(test)") == {"other.mp4"}
+    assert "tset" in refuse(roots, "NOT with_copies(tset)")
+
+
+@pytest.mark.parametrize(("skipped", "served"), [("exam", {"other.mp4"}), ("unknown", {"other.mp4", "exam.mp4"})])
+@pytest.mark.parametrize(
+    ("file_name", "text", "where"),
+    [
+        ("test.txt", "a_proxy.mp4\n{}.mp4", "NOT with_copies(test)"),
+        ("test.txt", "a_proxy 1\n{} 1", "test_label IS NULL"),
+        ("test.csv", "dataset,video\nset,a_proxy.mp4\nset,{}.mp4", "test IS NULL"),
+        ("splits.csv", "video,split\na_proxy,test\n{},test", "NOT with_copies(split = 'test')"),
+    ],
+)
+def test_a_list_with_skipped_rows_must_be_joined_to_each_member(tmp_path, run, file_name, text, where, skipped, served):
     exam = video("exam.mp4", (32, 40), (33,))
     roots = [built(tmp_path / "a", PROXY), built(tmp_path / "b", CAMERA, OTHER, exam)]
-    join_table(roots[0], table(roots[0], "a_proxy.mp4\nexam.mp4", "test.txt"), skip_unknown=True)
-    assert select(roots, "test IS NULL") == select(roots, "NOT with_copies(test)") == {"other.mp4", "exam.mp4"}
-    assert run(*shlex.split(caplog.messages[-1].rpartition("run: faceloom ")[2]))[0] == 0
-    assert select(roots, "NOT with_copies(test)") == {"other.mp4"}
-    assert "tset" in refuse(roots, "NOT with_copies(tset)")
+    path = table(roots[0], text.format(skipped), file_name)
+    join_table(roots[0], path, skip_unknown=True)
+    if skipped == "unknown":
+        with pytest.raises(UserError, match=r"no row matches|none of its lines"):
+            join_table(roots[1], path, skip_unknown=True)
+    assert run(*shlex.split(refuse(roots, where).rpartition("run: faceloom ")[2]))[0] == 0
+    assert select(roots, where) == served
+
+
+def test_skipped_rows_are_remembered_by_a_repack(tmp_path):
+    root = built(tmp_path / "a", PROXY, OTHER)
+    join_table(root, table(root, "a_proxy.mp4\nexam.mp4", "test.txt"), skip_unknown=True)
+    repack(root, tmp_path / "train", 1, shuffle=0, where="NOT with_copies(test)")
+    other = built(tmp_path / "b", video("exam.mp4", (32, 40), (33,)))
+    assert "--table FILE --name test" in refuse([tmp_path / "train", other], "test IS NULL")
 
 
 def test_an_excluded_video_without_samples_bars_the_same_file_in_a_mix(tmp_path):

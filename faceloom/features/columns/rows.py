@@ -27,7 +27,7 @@ from faceloom.text.encoding import NotUnicode
 
 BARE = "name"
 """The heading that stands in for the one that a list lacks."""
-NEEDLESS_IN_MIX = "in a mix, a dataset without any of the listed videos does not need the table"
+NEEDLESS_IN_MIX = "in a mix, a dataset without any of the listed videos needs the table only if an error asks for it"
 _FILE_AND_LABEL_PATTERN = re.compile(
     rf"(.+?(?:{'|'.join(map(re.escape, sorted(VIDEO_SUFFIXES)))}))\s+(.+)", re.IGNORECASE
 )

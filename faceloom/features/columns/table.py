@@ -98,6 +98,7 @@ def join_table(
     columns: Sequence[str] = (),
     texts: Collection[str] = (),
     skip_unknown: bool = False,
+    allow_empty: bool = False,
     replace: bool = False,
     plan: bool = False,
 ) -> TableJoinResult:
@@ -111,6 +112,7 @@ def join_table(
             rows.
         texts: The headings of the columns that stay text, whatever they look like.
         skip_unknown: Ignore the rows whose names match nothing in the dataset, not even nearly.
+        allow_empty: Accept that all rows are ignored, which records for a mix that the table lists nothing here.
         replace: Overwrite other values that are stored under this name. It is not needed to add the values of new
             videos.
         plan: Only check the table, and store nothing.
@@ -150,14 +152,18 @@ def join_table(
         # If no line of a bare list even resembles a name, its lines may end with labels. Failing that, the file is
         # probably a table without a header.
         if table is None and _resembles_nothing(matches):
-            table, entries, _, has_labels = split_off_labels(path, name, entries)
-            matcher = RowMatcher(path, entries, ledger, is_retrimmed=is_retrimmed)
-            if _resembles_nothing(matches := matcher.assign([()] * len(entries))):
+            labelled = split_off_labels(path, name, entries)
+            labelled_matcher = RowMatcher(path, labelled.entries, ledger, is_retrimmed=is_retrimmed)
+            if not _resembles_nothing(labelled_matches := labelled_matcher.assign([()] * len(entries))):
+                table, entries, _, has_labels = labelled
+                matcher = labelled_matcher
+                matches = labelled_matches
+            elif not allow_empty:
                 raise make_no_header_error(path)
         if has_labels:
             refuse_videos_in_labels(path, entries, ledger)
         refuse_foreign_datasets(path, matches)
-        _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+        _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown, allow_empty=allow_empty)
         refuse_videos_in_unknown_names(path, matches.missed, ledger)
 
         # A table with columns of values adds these. One that has only names adds a single column that is true for them.
@@ -167,7 +173,7 @@ def join_table(
                 table, entries, heading_by_name, {_find_heading(table, "--text", text) for text in texts}
             )
             matches = matcher.assign(list(zip(*column_values, strict=True)))
-            _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+            _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown, allow_empty=allow_empty)
         elif name in owner_by_column or columns or texts:
             cause = (
                 f"{name!r} is a column of {owner_by_column[name]}"
@@ -182,7 +188,9 @@ def join_table(
             column_values = [[True] * len(entries)]
 
         # Give each matched ledger row the values of its entry.
-        record = MeasureRecord(name=name, columns=added_columns, base=base.checksum)
+        record = MeasureRecord(
+            name=name, columns=added_columns, base=base.checksum, has_skipped_rows=bool(matches.missed)
+        )
         has_row = matches.entry_of >= 0
         matched_values = pa.table(column_values, schema=record.arrow_schema.remove(0)).take(matches.entry_of[has_row])
         values = pa.table(
@@ -197,6 +205,7 @@ def join_table(
                     *(word for column in columns for word in ("--column", column)),
                     *(word for text in texts for word in ("--text", text)),
                     *["--skip-unknown"] * skip_unknown,
+                    *["--allow-empty"] * allow_empty,
                 )
                 TableUse(
                     command="measure",
@@ -269,12 +278,14 @@ def _choose_columns(
         UserError: If a chosen column does not exist, or a name is empty, repeated or taken.
     """
     # By default, the columns that merely identify rows are not added. These are the columns by which rows were matched,
-    # and other columns of names or context, such as `dataset`, if the ledger has a column of that name.
+    # and other columns of names or context, such as `dataset`, if the ledger has a column of that name. If no row matches,
+    # any column may have been meant to identify rows.
+    context_headings = matcher.list_context_headings() if matcher.headings else table.other_headings
     name_headings = {
-        *matcher.headings,
+        *(matcher.headings or choose_name_headings(table.other_headings)),
         *(
             heading
-            for heading in (*choose_name_headings(table.other_headings), *matcher.list_context_headings())
+            for heading in (*choose_name_headings(table.other_headings), *context_headings)
             if owner_by_column.get(to_column_name(heading)) == "the ledger"
         ),
     }
@@ -344,7 +355,7 @@ def _describe_spellings(values: pa.Table) -> Iterator[str]:
 
 
 def _refuse_unmatched_rows(
-    root: Path, path: Path, matches: RowMatches, clip_ids: pa.ChunkedArray, *, skip: bool
+    root: Path, path: Path, matches: RowMatches, clip_ids: pa.ChunkedArray, *, skip: bool, allow_empty: bool
 ) -> None:
     """Raise :class:`BadCell` for a row of the user's table that matches nothing or is ambiguous, unless it may be
     skipped.
@@ -353,6 +364,7 @@ def _refuse_unmatched_rows(
         clip_ids: The ids of all rows of the ledger.
         skip: Allow rows with unknown names, provided that some row matches. An ambiguous name, a near miss, or an id
             that a spreadsheet has mangled is never skipped, because it may mean something that the dataset has.
+        allow_empty: Skip them even if no row matches.
     """
 
     def make_error(miss: UnmatchedRow, reason: str) -> BadCell:
@@ -376,14 +388,15 @@ def _refuse_unmatched_rows(
         reason = f"cannot be matched or skipped{count_remark}: it {near_misses[0].hint}; otherwise remove the row"
         raise make_error(near_misses[0], reason)
 
-    if not skip or (matches.entry_of < 0).all():
+    is_wrongly_empty = not allow_empty and (matches.entry_of < 0).all()
+    if not skip or is_wrongly_empty:
         miss = next((unmatched for unmatched in unmatched_rows if unmatched.hint), unmatched_rows[0])
         count_remark = f" (rows with such names: {len(unmatched_rows):,})" if len(unmatched_rows) > 1 else ""
         takedown_remark = ", or was taken down" if read_takedown_keys(root) else ""
         remedy = f"it {miss.hint}; " * bool(miss.hint)
         remedy += (
             f"no row matches this dataset; {NEEDLESS_IN_MIX}"
-            if (matches.entry_of < 0).all()
+            if is_wrongly_empty
             else "to skip such rows, add --skip-unknown"
         )
         raise make_error(miss, f"is not a sample or video of {root}{takedown_remark}{count_remark}; {remedy}")
