@@ -239,7 +239,7 @@ def test_every_method_that_takes_a_scope_is_tested_here():
     scoped = {name for name in methods if "scope" in inspect.signature(getattr(Dataset, name)).parameters}
     behind_the_readers = {"find_usable", "select_samples", "open_sample_dataset"}
     assert scoped - behind_the_readers == {*READERS, "sample", "count", "search"}  # `search` needs a model.
-    assert methods - scoped == {"sql", "read_sample_by_id", "read_checksum"}
+    assert methods - scoped == {"sql", "read_sample_by_id", "read_checksum", "read_vocabulary"}
 
 
 DOORS = {"ShardedDataset", "SelectedSamples", "StoredLayer", "KeptSampleReader", "filled_tars", "read_field"}
