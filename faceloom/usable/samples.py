@@ -145,8 +145,10 @@ def find_usable_samples(
         table.sources.exclude(find_put_back(table), is_barred=True)
     if len(tables) + len(others) > 1:
         _compare_datasets(results, others, where, cache)
-    for result in results if held_out is not None else ():
-        result.exclude(_Exclusion(*held_out.find_shared(result.table), is_barred=False))
+    if held_out is not None:
+        for result in results:
+            rows, phrase = held_out.find_shared(result.table)
+            result.exclude(_Exclusion(rows, phrase, is_barred=False))
     return results
 
 
