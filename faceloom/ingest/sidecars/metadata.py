@@ -184,7 +184,7 @@ class MetadataCaptions:
             for footage_folder in footage_folders
         }
         for folder in {parent for parent in parent_folders if not is_url(parent)} | footage_folders - {root}:
-            paths = (f"{folder}/{name}" for name in (survey.list_folder(folder) or FolderListing()).names)
+            paths = (posixpath.join(folder, name) for name in (survey.list_folder(folder) or FolderListing()).names)
             tables.update(path for path in paths if _has_conventional_name(path) and self._is_table(path))
         if len(json_tables := {path for path in tables if path.endswith(".json")}) > _MAX_JSON_TABLES:
             tables -= json_tables
