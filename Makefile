@@ -126,7 +126,7 @@ test test-all: models browser nginx
 	$(call suite,$(BIN))
 
 test-slow: models browser slurm espeak iproute
-	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny
+	$(BIN)/faceloom models fetch siglip-so400m siglip2-base whisper-tiny
 	for model in facebook/wav2vec2-base-960h facebook/sam2.1-hiera-tiny; do \
 		$(BIN)/hf download $$model --include '*.json' && $(BIN)/hf download $$model model.safetensors || exit; \
 	done
