@@ -102,7 +102,10 @@ def test_settings_are_those_of_a_config_and_a_section_may_inherit_their_meaning(
 
 @pytest.mark.usefixtures("_fresh_interpreters")
 def test_explain_reads_an_export_without_ray():
-    code = "import sys, faceloom.audit.explain; print('faceloom.exports.outcomes' in sys.modules, 'ray' in sys.modules)"
+    code = (
+        "import sys, faceloom.audit.explain; faceloom.add_ons.describe_differences\n"
+        "print('faceloom.exports.outcomes' in sys.modules, 'ray' in sys.modules)"
+    )
     assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == ["True", "False"]
 
 
