@@ -17,7 +17,7 @@ from typing import Any
 
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.errors import UserError
-from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
+from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.commit import BlockCommitResult, ExportBlockCommitter
 from faceloom.exports.clips.early_clip_placer import EarlyClipPlacer
@@ -34,6 +34,7 @@ from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.retrimmed import restore_retrimmed_texts
 from faceloom.exports.updates.still_files import sync_stills
+from faceloom.exports.updates.strays import remove_strays
 from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
 from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
@@ -51,7 +52,7 @@ from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
 from faceloom.shards.contents.ledger_table import LedgerTable
-from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
+from faceloom.shards.dataset import EARLY_CLIPS_FOLDER, DatasetRecord
 from faceloom.storage.disk_space import find_full_disk
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
@@ -156,7 +157,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
                 if plan.record.references and not is_remote(plan.out):
                     # A clip that is extracted again may get other references, and no row would then account for the old
                     # files.
-                    sync_files_with_rows(plan.out, plan.target)
+                    self._remove_strays()
 
                 # A remote export is marked while files exist that no row records, so that the run after a kill cleans
                 # them up.
@@ -175,7 +176,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
             # A remote export has its dirty marker instead.
             if find_full_disk(error) and not is_remote(plan.out):
                 self.watch.check()
-                sync_files_with_rows(plan.out, plan.target)
+                self._remove_strays()
             raise
         finally:
             remove_unfinished(plan.out, plan.target)
@@ -190,6 +191,11 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
         update_catalogue(plan.out)
         store_record(plan.out, plan.record.as_complete())
         return True
+
+    def _remove_strays(self) -> None:
+        """Delete the files of the dataset's clips that no row accounts for. Files with other ids may be the user's."""
+        plan = self.plan
+        remove_strays(plan.dataset, DatasetRecord.load(plan.dataset), plan.out, plan.target)
 
     def _follow_dataset(self) -> bool:
         """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any block is

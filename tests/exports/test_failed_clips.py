@@ -49,6 +49,16 @@ def test_a_full_disk_leaves_no_half_clip_and_the_next_run_finishes(tmp_path):
     assert export(tmp_path / "set")[0] == {*ids(CAMERA, OTHER)}
 
 
+def test_a_full_disk_deletes_no_video_of_the_user(tmp_path):
+    def fill_up(clip):
+        next((tmp_path / "export").rglob(f"{clip.clip_id}.mp4")).with_stem("0123456789abcdef").write_text("mine")
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with pytest.raises(UserError, match="No space left"):
+        export_with_half_clips(built(tmp_path / "set", CAMERA, OTHER), fill_up)
+    assert list_videos(tmp_path / "export") == {*ids(CAMERA), "0123456789abcdef"}
+
+
 def test_a_clip_that_is_stored_as_failed_for_a_full_disk_is_retried(tmp_path):
     failure = Failure("export", "OSError", "the export worker was lost twice on this clip")
     export_with_half_clips(built(tmp_path / "set", CAMERA, OTHER), lambda clip: Extraction(clip, failure))
