@@ -106,16 +106,21 @@ class CaptionTable:
         return list_names(row, self.files)
 
 
-def may_have_caption_column(path: Path) -> bool:
-    """Return whether a table's header announces captions, or cannot be read. Its rows are not examined."""
+def has_caption_column(path: Path, *, if_unreadable: bool) -> bool:
+    """Return whether a table's header announces captions, or ``if_unreadable`` if it cannot be read."""
     columns = {"source": _FILE_HEADINGS, "caption": CAPTION_HEADINGS}
     try:
         # A header is recognised by either column.
         for required in columns:
             with suppress(NoHeader, NotOneTable):
-                return has_caption_heading(Table(path, columns, [required], "--table", by_heading=True).other_headings)
+                table = Table(path, columns, [required], "--table", by_heading=True)
+                # A single JSON object that names no file describes the corpus itself.
+                names_files = bool(choose_name_headings(table.other_headings, _FILE_HEADINGS))
+                if not names_files and path.suffix.lower() == ".json" and len([*islice(table, 2)]) == 1:
+                    return False
+                return has_caption_heading(table.other_headings)
     except UserError, OSError:
-        return True
+        return if_unreadable
     return False
 
 

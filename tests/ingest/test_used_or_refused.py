@@ -39,6 +39,8 @@ def list_clips(here, text, *columns, name="show.csv", dataset=None):
         ("metadata.csv", "file_name,text\nclip_a.mp4,A man talks.", "names one of the videos"),
         ("metadata.csv", "video,start,end,text\na.mp4,0,4,x\na.mp4,4,8,y", "segments"),
         ("metadata.json", '[{"file_name": "a.mp4", "text": "A man talks."},', "JSON"),
+        ("metadata.json", '{"clip_a.mp4": "A man talks."}', "names one of the videos"),
+        ("../metadata.csv", 'file_name,text\nset/a.mp4,"A man talks.', "a quote"),
         ("captions.csv", "a.mp4,A man talks.", "no header"),
         ("a.txt", "In a café.".encode("cp1252"), "not Unicode"),
     ],
@@ -60,6 +62,10 @@ def test_captions_that_cannot_be_used_stop_the_listing(here, name, content, caus
         ("metadata.csv", "file_name,title,description\na.mp4,My talk,Subscribe to the channel"),
         ("metadata.csv", "file_name,text\n"),
         ("metadata.json", '{"name": "talks", "description": "Some talks.", "version": 2}'),
+        ("metadata.json", '{"title": "Interviews", "license": "CC-BY-4.0"}'),
+        ("metadata.json", '{"description": "Interviews from 2024", "version": 1}'),
+        ("metadata.json", '{"info": {"description": "Interviews from 2024"}, "license": {"url": "none"}}'),
+        ("../metadata.json", '{"title": "Interviews",}'),
         ("test/metadata.csv", "file_name,text\nc.mp4,A man talks."),
         ("../prompts.csv", "prompt\nA man talks."),
         ("../metadata.csv", "file_name,text\nother/c.mp4,A man talks."),
@@ -68,6 +74,22 @@ def test_captions_that_cannot_be_used_stop_the_listing(here, name, content, caus
 def test_a_table_without_captions_for_these_videos_is_no_error(here, name, content):
     here.write({name: content})
     assert here.read({})[0] == [None, None]
+
+
+def test_a_large_table_stops_the_listing_only_within_the_footage(here, monkeypatch):
+    monkeypatch.setattr("faceloom.ingest.sidecars.metadata._MAX_JSON_MIB", 0)
+    assert here.read({"../metadata.json": "[]"})[0] == [None, None]
+    with pytest.raises(UserError, match="larger than"):
+        here.read({"metadata.json": "[]"})
+
+
+def test_an_unusable_table_stops_the_listing_only_if_a_video_loses_its_caption(here):
+    here.write({"metadata.csv": "video,start,end,text\na.mp4,0,4,x\na.mp4,4,8,y"})
+    assert here.read({"subset.csv": "video,caption\na.mp4,A man.\nb.mp4,"}, "subset.csv")[0] == ["A man.", None]
+    with pytest.raises(UserError, match="segments"):
+        here.read({"subset.csv": "video,caption\na.mp4,\nb.mp4,A man."}, "subset.csv")
+    here.write({"a.txt": "A man."})
+    here.list(here.folder / "subset.csv", NEW)
 
 
 def test_a_column_dataset_is_a_label_unless_it_is_declared_or_in_a_manifest(here):

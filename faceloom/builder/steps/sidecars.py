@@ -213,6 +213,14 @@ class SidecarFiles:
                         self._unused.mark_refused(best_path, reason)
                         best_path = table
 
+            # An unusable table does no harm to a video whose caption would outrank it anyway.
+            if (
+                tables.unusable
+                and not is_labelled
+                and (not best_path or best_path == table or is_json(best_path) or _lacks_caption(best_path))
+            ):
+                tables.refuse_lost_caption(video)
+
             # Report the candidates that lost. A file that is also the video's text file was recorded above. So was one
             # with its download details, which is reported only if the settings kept it from giving the sole caption.
             for path in extra_paths:

@@ -2,7 +2,7 @@
 
 A table has a *conventional name* if it is called ``metadata``, ``caption(s)`` or ``prompt(s)``, or is a ``.txt`` list
 such as ``videos.txt``. Such tables take precedence, and are also looked for next to the footage. If such a table has
-captions that cannot be used, that is an error, because the videos would get generated captions instead.
+captions that cannot be used, that is an error for each video that would get a generated caption instead.
 
 ``folders.root`` is the path of the footage if that is a folder or an archive, and None if it is a single video or a
 list of videos. ``folders.survey`` caches the listings of folders and archives. A :class:`CaptionTable` sorts its
@@ -13,7 +13,7 @@ headings into ``files`` (the columns that may name a video), ``captions`` (those
 import posixpath
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from functools import cache, cached_property
 from pathlib import Path
 from typing import NamedTuple
@@ -35,11 +35,11 @@ from faceloom.storage.urls import is_url
 from faceloom.tables.caption_tables import (
     CaptionTable,
     crosses_splits,
+    has_caption_column,
     has_caption_heading,
-    may_have_caption_column,
     normalise_source_path,
 )
-from faceloom.tables.json_rows import NotOneTable, OutOfMemory
+from faceloom.tables.json_rows import KEY_HEADING, NotOneTable, OutOfMemory
 from faceloom.tables.paired_lines import CAPTION_LIST_FILES, VIDEO_LIST_FILES, UnequalLines, find_paired_file
 from faceloom.tables.tables import NoHeader, download_if_remote
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, find_captions, rank_headings
@@ -73,6 +73,8 @@ class _TableProblem(NamedTuple):
 
     reason: str
     loses_captions: bool
+    videos: Container[str] | None = None
+    """The videos that the table has captions for, or None if they are not known."""
 
 
 class MetadataCaptions:
@@ -86,9 +88,7 @@ class MetadataCaptions:
 
     Attributes:
         captions: The caption of each video that has one, by the video's path.
-
-    Raises:
-        UserError: If a table with a conventional name has captions that cannot be used.
+        unusable: The problem of each table with a conventional name whose captions cannot be used, by its path.
     """
 
     def __init__(
@@ -104,6 +104,7 @@ class MetadataCaptions:
         self._list_videos = list_videos
         self._get_file_finder = cache(lambda folder: MisplacedFileFinder(location(folder)))
         self.captions: dict[str, TableCaption] = {}
+        self.unusable: dict[str, _TableProblem] = {}
         self.is_partial = False
         """Whether some table cannot be read at present, so that ``captions`` may be incomplete."""
         for path in (path for path in self._list_tables() if path != footage_path):
@@ -111,24 +112,33 @@ class MetadataCaptions:
                 unused.mark_refused(path, refusal)
             elif problem := self._use_table(path):
                 if problem.loses_captions and _has_conventional_name(path):
-                    raise UserError(
-                        f"the captions in {path} cannot be used: {problem.reason}. To do without them, rename the "
-                        "file, or begin a new build with --set beside.metadata=false"
-                    )
+                    self.unusable[path] = problem
                 unused.mark_refused(path, problem.reason)
+
+    def refuse_lost_caption(self, video: str) -> None:
+        """Raise :class:`UserError` if one of the ``unusable`` tables may have a caption for this video."""
+        for path, problem in self.unusable.items():
+            if problem.videos is None or video in problem.videos:
+                raise UserError(
+                    f"the captions in {path} cannot be used: {problem.reason}. To do without them, rename the "
+                    "file, or begin a new build with --set beside.metadata=false"
+                )
 
     def _use_table(self, path: str) -> _TableProblem | None:
         """Add the captions of one file to ``captions``, or return why it gives none, if that is worth reporting."""
-        max_mib = _MAX_JSON_MIB if path.lower().endswith(".json") else _MAX_TABLE_MIB
+        is_json = path.lower().endswith(".json")
+        max_mib = _MAX_JSON_MIB if is_json else _MAX_TABLE_MIB
         local_copy = None
         try:
             # The stamp of a file is its size and version.
             if not (size := self._folders.survey.stamp(path)[0]):
                 return _TableProblem("it is empty", loses_captions=False)
             if size > max_mib << 20:
-                return _TableProblem(
-                    f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}", loses_captions=True
+                # To read the header of a JSON document or a remote file, all of it would have to be loaded.
+                loses_captions = self._is_inside(path) or (
+                    not (is_json or is_url(path)) and has_caption_column(Path(path), if_unreadable=False)
                 )
+                return _TableProblem(f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}", loses_captions)
             local_copy = download_if_remote(location(path))
 
             # A list such as `videos.txt` is read together with its list of captions, line by line. With `given=False`,
@@ -138,7 +148,7 @@ class MetadataCaptions:
             return self._read_table(path, CaptionTable(local_copy, given=False))
         except (UserError, OSError) as error:
             # Do not report the error of a file that may never have been meant as a table of captions.
-            may_not_be_table = isinstance(error, NoHeader) or path.lower().endswith(".json")
+            may_not_be_table = isinstance(error, NoHeader) or is_json
             if may_not_be_table and not _has_conventional_name(path) and not isinstance(error, OutOfMemory):
                 return None
 
@@ -153,10 +163,12 @@ class MetadataCaptions:
         if isinstance(error, UnequalLines):
             return self._folders.root is not None and any(self._resolve_video(path, name) for name in error.videos)
 
-        # A readable file that names no videos is about the footage only if it lies within it.
-        if isinstance(error, NoHeader | NotOneTable) and not self._is_inside(path):
-            return False
-        return local_copy is None or _is_named_for_captions(path) or may_have_caption_column(local_copy)
+        # A file outside the footage may be about anything, so its header must announce both videos and captions.
+        if not self._is_inside(path):
+            if local_copy is None or isinstance(error, NoHeader | NotOneTable):
+                return False
+            return has_caption_column(local_copy, if_unreadable=False)
+        return local_copy is None or _is_named_for_captions(path) or has_caption_column(local_copy, if_unreadable=True)
 
     def _is_inside(self, path: str) -> bool:
         """Return whether a file is within the folder or the archive that was passed as the footage."""
@@ -231,9 +243,12 @@ class MetadataCaptions:
         videos_with_several = set[str]()
         best_scores = dict[str, int]()
         num_unmatched = 0
+        names_video_files = False
         for row in table.rows:
             if texts := find_captions(row.cells, table.captions):
-                video, score = self._match_row(path, dict(table.list_names(row)))
+                names = dict(table.list_names(row))
+                names_video_files = names_video_files or any(map(is_video, names.values()))
+                video, score = self._match_row(path, names)
                 if not video or score < best_scores.setdefault(video, score):
                     num_unmatched += 1
                     continue
@@ -250,12 +265,18 @@ class MetadataCaptions:
         has_times = any(_is_time_heading(heading) for heading in table.headings if heading not in table.files)
         if has_times and videos_with_several:
             return _TableProblem(
-                f"its captions describe segments of videos; {_TABLE_AS_FOOTAGE_ADVICE}", loses_captions=True
+                f"its captions describe segments of videos; {_TABLE_AS_FOOTAGE_ADVICE}",
+                loses_captions=True,
+                videos=set(caption_by_video),
             )
         if not caption_by_video:
             # A table that is outside the footage, or in a folder without videos, may be about other videos. One
-            # with only a vague column of names may describe the corpus itself.
-            is_about_videos = _is_named_for_captions(path) or not {*map(plain, table.files)} <= _VAGUE_NAME_HEADINGS
+            # with only a vague column of names may describe the corpus itself. So may a JSON object, whose keys are read
+            # as such a column, unless they are the names of video files.
+            has_only_keys = path.lower().endswith(".json") and table.files in (["video"], [KEY_HEADING])
+            is_about_videos = _is_named_for_captions(path) or (
+                names_video_files if has_only_keys else not {*map(plain, table.files)} <= _VAGUE_NAME_HEADINGS
+            )
             is_among_videos = self._is_inside(path) and posixpath.dirname(path) in self._folders_with_videos
             return _TableProblem(
                 "none of its rows with a caption names one of the videos; use paths relative to the table's folder",
