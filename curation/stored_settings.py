@@ -48,7 +48,7 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
     "crop": {"search": True, "yuv": True},
     "edits": {"recheck": True},
     "face": {"open_eyes": True},
-    "history": {"fixes": 3},
+    "history": {"fixes": 4},
     "listing": {"all_shapes": True, "as_shown": True},
     "measures.transcript": {"keep_signs": True},
     "motion": {"measure_noise": True, "own": True},
@@ -60,10 +60,12 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
 }
 """The retired keys of each section, with the values that stand for today's algorithms."""
 
-_LAST_BUILD_HISTORY: Mapping[str, object] = {"fixes": 2}
-"""The section ``history`` of a build of 0.7.0. That release did not correct the landmarks of closed lips, and judged
-the light on a face without the white of the eye.
+FIXES_OF_0_7_0 = 2
+"""``history.fixes`` of a build of 0.7.0. That release did not correct the landmarks of closed lips, and judged the
+light on a face without the white of the eye.
 """
+FIXES_OF_0_8_0 = 3
+"""``history.fixes`` of 0.8.0. That release gave cropped anamorphic Matroska files the wrong shape."""
 
 _EXACT_AUDIO_KEY = "exact_audio"
 """A constant in a measure's record. Values that were stored without it may have missed the first 20 ms of audio."""
@@ -259,9 +261,9 @@ def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
     return dict(tree) | store_config(recorded_config(tree)) | run
 
 
-def store_as_former_build(tree: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a tree of today as ``build`` stored it in 0.7.0."""
-    return {**tree, "history": dict(_LAST_BUILD_HISTORY)}
+def store_as_former_build(tree: Mapping[str, Any], fixes: int = FIXES_OF_0_7_0) -> dict[str, Any]:
+    """Return a tree of today as ``build`` stored it in the release with this value of ``history.fixes``."""
+    return {**tree, "history": {"fixes": fixes}}
 
 
 def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
@@ -297,9 +299,9 @@ def has_former_analysis(tree: Mapping[str, Any]) -> bool:
     """Return whether the blocks with this tree have a stored analysis that today's selection cannot read, and people who
     were clustered in another way.
 
-    A build of 0.7.0 has former algorithms, but differs in neither respect.
+    A build of 0.7.0 or 0.8.0 has former algorithms, but differs in neither respect.
     """
-    if tree.get("history") == _LAST_BUILD_HISTORY:
+    if tree.get("history", {}).get("fixes") in (FIXES_OF_0_7_0, FIXES_OF_0_8_0):
         tree = {**tree, "history": _RETIRED["history"]}
     return has_former_algorithms(tree)
 
@@ -389,7 +391,7 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     """
     begun = recorded_config(tree)
     config = keep_weight_versions(config, begun.weights)
-    if has_former_algorithms(tree):
+    if has_former_algorithms(tree) and tree.get("history", {}).get("fixes") != FIXES_OF_0_8_0:
         config = config.model_copy(update={"export": _keep_clip_encoding(config.export, tree.get("export", {}))})
 
     restored_settings: dict[str, dict[str, object]] = {}

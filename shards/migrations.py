@@ -6,7 +6,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-_FIRST_RELEASES = ("0.5.0 or earlier", "0.6.0", "0.7.0", "0.8.0 or later")
+_FIRST_RELEASES = ("0.5.0 or earlier", "0.6.0", "0.7.0", "0.8.0", "0.9.0 or later")
 """The releases that begin a dataset with each value of the setting ``history.fixes``."""
 OPTIONAL_SOURCE_COLUMNS = ("missing", "list", "unread_photos")
 """The columns of ``sources.parquet`` that earlier releases did not write. They are read as null."""

@@ -46,9 +46,14 @@ LAST_BUILD = {
     "dataset": "2703dd9e468623f3df1f5f1bc054e4ebe35b3a0a34d8caaeb29ef8ca36f7f983",
 }
 """Those of the same defaults with the algorithms of a build of 0.7.0."""
-PRESENT = {
+OF_0_8_0 = {
     "video": "ccc7f21b3015ca01b5561551df48de02e2ae20b637871725989e5d4a983fa494",
     "dataset": "f683eec8e978768f4adfdc0da5b8d6a59f9cd50c9dd4fe78c1ec0a67b60d4870",
+}
+"""Those of the same defaults with the algorithms of 0.8.0."""
+PRESENT = {
+    "video": "513d38eeb78634dc403530577296aee1be9d819b580d26277fc83e5e8130193a",
+    "dataset": "b0391afb9a5b982c6103119c9fee881e398522551e854f21d994ddbbe64da9a0",
 }
 """Those of the same defaults with today's algorithms."""
 
@@ -81,9 +86,10 @@ def test_default_settings_have_the_fingerprints_of_the_releases_before(tmp_path,
     today = lean({"run": {"block_clips": 256}})
     dataset = curation(today, tmp_path)
     assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == PRESENT, ORPHANED
-    tree = store_as_former_build(dataset.config)
-    fields = compute_fingerprints(today, tree)
-    assert {"video": fields["video"], "dataset": compute_run_fingerprint(tree, fields)} == LAST_BUILD, ORPHANED
+    for fixes, released in ((2, LAST_BUILD), (3, OF_0_8_0)):
+        tree = store_as_former_build(dataset.config, fixes)
+        fields = compute_fingerprints(today, tree)
+        assert {"video": fields["video"], "dataset": compute_run_fingerprint(tree, fields)} == released, ORPHANED
     former = fingerprint_as_released(today, tmp_path)
     assert {name: former[name] for name in SINCE} == SINCE, ORPHANED
     begun = as_begun(CurationConfig(run={"block_clips": 256}), {})

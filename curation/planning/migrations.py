@@ -12,6 +12,7 @@ from faceloom.curation.character.recognition import NETWORKS
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.fingerprints import compute_fingerprints, compute_run_fingerprint
 from faceloom.curation.stored_settings import (
+    FIXES_OF_0_8_0,
     as_former_curate,
     has_former_algorithms,
     has_former_analysis,
@@ -64,6 +65,14 @@ def update_to_present_algorithms(
     return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
 
 
+def _describe_former_run(config: CurationConfig) -> LaterRun:
+    """Return what a record stores about a run of 0.8.0 with ``config``, without its blocks."""
+    tree = store_as_former_build(describe_run(config, {}).config, FIXES_OF_0_8_0)
+    fingerprints = compute_fingerprints(config, tree)
+    fingerprint = compute_run_fingerprint(tree, fingerprints)
+    return LaterRun(version="0.8.0", config=tree, config_fingerprint=fingerprint, fingerprints=fingerprints)
+
+
 def _read_run_by_block(block_runs: BlockRuns) -> dict[int, str]:
     """Return the fingerprint of the run that has written each committed block."""
     blocks = list_committed_blocks(block_runs.root)
@@ -74,19 +83,23 @@ def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: L
     """Return ``config`` with the defaults of the earlier release that may have begun a dataset whose record is lost.
 
     Args:
-        run: The planned run. ``config`` is returned unchanged if a block has this run's fingerprint, or if no block is
-            committed. Otherwise the defaults are those of a former ``build`` if they reproduce a block's fingerprint,
-            and else those of the former plain ``curate``.
+        run: The planned run. ``config`` is returned unchanged if a block has the fingerprint that this version or
+            0.8.0 gives it, or if no block is committed. Otherwise the defaults are those of a former ``build`` if they
+            reproduce a block's fingerprint, and else those of the former plain ``curate``.
     """
     found_runs = set(_read_run_by_block(block_runs).values())
-    if not found_runs or run.config_fingerprint in found_runs:
+    if not found_runs or found_runs & {run.config_fingerprint, _describe_former_run(config).config_fingerprint}:
         return config
 
     for build_config in list_former_builds(config):
-        # Try the settings as 0.7.0 stored them, and as this version does. A repair writes blocks with today's
+        # Try the settings as 0.7.0 and 0.8.0 stored them, and as this version does. A repair writes blocks with its own
         # algorithms but the dataset's defaults, and may have replaced all the original blocks.
         repair_tree = describe_run(build_config, {}).config
-        for tree in (store_as_former_build(repair_tree), repair_tree):
+        for tree in (
+            store_as_former_build(repair_tree),
+            store_as_former_build(repair_tree, FIXES_OF_0_8_0),
+            repair_tree,
+        ):
             if compute_run_fingerprint(tree, compute_fingerprints(build_config, tree)) in found_runs:
                 return build_config
     return as_former_curate(config)
@@ -95,24 +108,32 @@ def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: L
 def recover_first_record(
     block_runs: BlockRuns, config: CurationConfig, run: LaterRun, record: DatasetRecord
 ) -> DatasetRecord | None:
-    """Return ``record`` as ``build`` or plain ``curate`` of 0.7.0 wrote it, if that made blocks of the dataset.
+    """Return ``record`` as ``build`` or plain ``curate`` of 0.7.0 wrote it, or 0.8.0, if that made blocks of the dataset.
 
-    This is for a dataset that has lost its record. The blocks that this version has added become its later run. Returns
-    None if no block has the fingerprint that either command would have given it.
+    This is for a dataset that has lost its record. The blocks that later versions have added become its later runs.
+    Returns None if no block has the fingerprint that one of these commands would have given it.
 
     Args:
         run: The planned run, which ``record`` describes too.
     """
     run_by_block = _read_run_by_block(block_runs)
-    later_blocks = tuple(block for block, fingerprint in run_by_block.items() if fingerprint == run.config_fingerprint)
-    if len(later_blocks) == len(run_by_block):
+    if set(run_by_block.values()) <= {run.config_fingerprint}:
         return None
 
-    runs = (run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
-    for tree in (store_as_former_build(record.config), store_as_former_curate(record.config)):
+    later_runs = [
+        later_run.model_copy(update={"blocks": blocks})
+        for later_run in (_describe_former_run(config), run)
+        if (blocks := tuple(block for block, found in run_by_block.items() if found == later_run.config_fingerprint))
+    ]
+    for tree in (
+        store_as_former_build(record.config),
+        store_as_former_curate(record.config),
+        store_as_former_build(record.config, FIXES_OF_0_8_0),
+    ):
         fingerprints = compute_fingerprints(config, tree)
         fingerprint = compute_run_fingerprint(tree, fingerprints)
         if fingerprint in run_by_block.values():
+            runs = tuple(later_run for later_run in later_runs if later_run.config_fingerprint != fingerprint)
             return record.model_copy(
                 update={"config": tree, "config_fingerprint": fingerprint, "fingerprints": fingerprints, "runs": runs}
             )

@@ -32,11 +32,12 @@ def read_tree(release):
         return json.load(archive.extractfile(member))["config"]
 
 
-def test_a_record_of_0_7_0_differs_from_todays_only_in_its_fixes():
-    tree = read_tree("dd856615")
+@pytest.mark.parametrize(("release", "fixes"), [("dd856615", 2), ("552ddc54", 3)])
+def test_a_record_of_0_7_0_or_0_8_0_differs_from_todays_only_in_its_fixes(release, fixes):
+    tree = read_tree(release)
     today = store_config(recorded_config(tree)) | {"run": tree["run"]}
-    assert today == migrate(tree) == tree | {"history": {"fixes": 3}}
-    assert store_as_former_build(today) == tree
+    assert today == migrate(tree) == tree | {"history": {"fixes": 4}}
+    assert store_as_former_build(today, fixes) == tree
     assert (has_former_algorithms(tree), has_former_analysis(tree)) == (True, False)
     assert (has_former_algorithms(today), has_former_analysis(today)) == (False, False)
     assert has_former_analysis(tree | {"people": tree["people"] | {"strict": False}})

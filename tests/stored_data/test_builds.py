@@ -476,7 +476,7 @@ def test_reuse_inherits_its_takedowns_and_no_former_algorithm(run):
     done(run(*BUILD, "--out", "again", "--reuse", FINISHED))
 
     record = DatasetRecord.load("again/dataset")
-    assert (record.begun_by, record.runs) == ("0.8.0 or later", ())
+    assert (record.begun_by, record.runs) == ("0.9.0 or later", ())
     assert {key: row["outcome"] for key, row in rows("again/dataset").items()} == {
         "second.mp4": "kept",
         "third.mp4": "rejected",

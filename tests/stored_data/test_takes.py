@@ -86,6 +86,38 @@ def test_its_unfinished_build_keeps_its_block_and_ends_like_the_finished_one(run
     outcomes = {key: row["outcome"] for key, row in rows(dataset).items()}
     assert outcomes == {"first.mp4": "kept", "second.mp4": "kept", "third.mp4": "rejected"}
     assert read_stored("unfinished/export").keys() == read_stored("finished/export").keys()
+    record = DatasetRecord.load(dataset)
+    assert (record.begun_by, [later.version for later in record.runs]) == ("0.8.0", [faceloom.__version__])
+
+
+def test_its_finished_build_grows(run, monkeypatch, task_file):
+    shutil.copy(fetched.model(FOOTAGE), "man.mp4")
+    shutil.copy(Path("grown", BUILD[1]), BUILD[1])
+    dataset = Path("finished/dataset")
+    committed = read_stored(dataset)
+    studio.work_here(monkeypatch)
+    monkeypatch.setattr(studio, "_workers", {})
+
+    done(run(*BUILD, "--out", "finished"))
+
+    assert committed.items() < read_stored(dataset).items()
+    made_by = faceloom.open(dataset).samples(["made_by"], scope="stored")["made_by"].to_pylist()
+    assert made_by == ["0.8.0", "0.8.0", faceloom.__version__]
+
+
+@pytest.mark.parametrize("folder", [".", "grown"])
+def test_a_lost_record_is_recovered_with_its_versions(run, monkeypatch, folder):
+    monkeypatch.chdir(folder)
+    shutil.copy(fetched.model(FOOTAGE), "man.mp4")
+    dataset = Path("finished/dataset")
+    before = DatasetRecord.load(dataset)
+    (dataset / "dataset.json").unlink()
+    studio.work_here(monkeypatch)
+
+    done(run(*BUILD, "--out", "finished"))
+
+    after = DatasetRecord.load(dataset)
+    assert (after.config_fingerprint, after.runs) == (before.config_fingerprint, before.runs)
 
 
 def test_its_stored_lips_are_closed_further_than_the_mesh_has_them(task_file):
