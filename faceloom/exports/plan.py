@@ -42,7 +42,7 @@ from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.sync import apply_takedowns_on_refusal, sync_with_dataset
 from faceloom.exports.updates.writer import apply_changes
 from faceloom.landmarks.control import choose_thickness
-from faceloom.lineage.outdated import refuse_outdated
+from faceloom.lineage.outdated import find_changes, refuse_outdated
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.tasks import map_tasks
@@ -195,7 +195,8 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
     """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
     An existing export is first updated with the dataset's takedowns, left-out clips and captions. It loses the clips that
-    the dataset no longer has. Takedowns are applied even if the call is refused.
+    the dataset no longer has, and those that the original of a repack has dropped. Takedowns are applied even if the call
+    is refused.
 
     Args:
         trainer: The name that ``--for`` takes.
@@ -203,7 +204,8 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
     Raises:
         UserError: If an option is invalid, the model needs pairs and none are passed, the dataset is unfinished, its
             samples are too short for the number of frames or do not suit the model, or ``out`` holds anything but an
-            earlier run of the same export.
+            earlier run of the same export. Also if a new export's repack is out of date, or an existing one's repack has
+            an outdated licence.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -214,7 +216,7 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
         if existing is not None:
             options = options.inherit(existing, "export-clips")
         base = DatasetRecord.load_complete(dataset)
-        refuse_outdated(dataset, base)
+        refuse_outdated(dataset, base, only_takedowns=existing is not None)
         config = recorded_config(base.config)
         options = options.validate(trainer, dataset, config)
         drivers = Drivers(location(options.pairs)) if target.paired and options.pairs is not None else None
@@ -246,7 +248,26 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
         }
         record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=options.caption)
         record = record.with_dataset_state(base).model_copy(update=options.get_saved_values() | derived_values)
-        return _make_plan(dataset, base, out, record, drivers, retry=True)
+        plan = _make_plan(dataset, base, out, record, drivers, retry=True)
+
+        # Only now is the folder known to be an export of this dataset, which the user may be told to delete.
+        if existing is not None:
+            _refuse_outdated_licences(dataset, base, out)
+        return plan
+
+
+def _refuse_outdated_licences(dataset: Path, base: DatasetRecord, out: Path) -> None:
+    """Raise :class:`UserError` if the export ``out`` is of a repack whose original has corrected a licence.
+
+    An update cannot correct the export, because its labels, references and conditions use the repack's licences.
+    """
+    if (changes := find_changes(dataset, base)).licences:
+        try:
+            changes.refuse()
+        except UserError as refusal:
+            raise UserError(
+                f"{refusal}\nthen export that copy to another folder, and delete {out}, which was made with the old licences"
+            ) from None
 
 
 def plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:

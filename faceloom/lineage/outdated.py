@@ -20,10 +20,16 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.originals import ID_DIGITS, UNREADABLE, find_originals, list_original_states
+from faceloom.lineage.stamps import read_input_stamps
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord, TakedownEntry
 from faceloom.shards.decisions.left_out import DROPPED_REASON
 from faceloom.storage.whole_files import file_names, resolve
+
+_comparisons: dict[tuple[Path, Path], tuple[object, set[str], dict[str, str]]] = {}
+"""For the folders of a repack and an original, the state in which this process last compared them, and the dropped ids
+and corrected licences that it found.
+"""
 
 
 @dataclass
@@ -106,7 +112,8 @@ def find_changes(
     """Compare a dataset with those of its originals that can be found. A build has none, and so no changes.
 
     The dataset's ledger is read only if an original has dropped samples, or has had a takedown or a correction of
-    labels since. What cannot be read is skipped, and reported in ``doubt``.
+    labels since. Drops and licences are compared again only once one of the two datasets has changed. What
+    cannot be read is skipped, and reported in ``doubt``.
 
     Args:
         record: The dataset's record, if it is already loaded.
@@ -137,7 +144,7 @@ def find_changes(
                 changes.taken_down[path] = num_samples
             if record.repacked and path in reviewed_paths and not only_takedowns:
                 has_new_labels = not original.repacked and not {"labels", None}.isdisjoint(causes_by_base.values())
-                _add_review_changes(changes, record, SampleTable(path, original), has_new_labels=has_new_labels)
+                _add_review_changes(changes, record, path, original, has_new_labels=has_new_labels)
                 changes.num_added += _count_added(original, list_original_states(record.config))
         except UNREADABLE as error:
             changes.doubt = str(error)
@@ -145,7 +152,12 @@ def find_changes(
 
 
 def _add_review_changes(
-    changes: OriginalChanges, record: DatasetRecord, original: SampleTable, *, has_new_labels: bool
+    changes: OriginalChanges,
+    record: DatasetRecord,
+    original_root: Path,
+    original: DatasetRecord,
+    *,
+    has_new_labels: bool,
 ) -> None:
     """Add the drops and the corrected licences of one original to the changes of a repack.
 
@@ -153,20 +165,40 @@ def _add_review_changes(
         record: The repack's record.
         has_new_labels: Whether the original's labels may have been corrected since the repack was made.
     """
+    # Every query of a repack comes here, and the comparison reads both ledgers. An unfinished dataset grows without a
+    # change to its record, so it has no stamps.
+    roots = changes.root, original_root
+    stamps = read_input_stamps(roots) if record.complete and original.complete else None
+    state = stamps, record.checksum, original.checksum
+    compared_state, dropped_ids, licences = _comparisons.get(roots, (None, set(), {}))
+    if stamps is None or state != compared_state:
+        original_table = SampleTable(original_root, original)
+        dropped_ids, licences = _compare_samples(changes.root, record, original_table, has_new_labels=has_new_labels)
+        _comparisons[roots] = state, dropped_ids, licences
+
+    changes.dropped_ids.update(dropped_ids)
+    changes.licences.update(licences)
+    if changes.changed_original is None and (dropped_ids or licences):
+        changes.changed_original = original_root
+
+
+def _compare_samples(
+    root: Path, record: DatasetRecord, original: SampleTable, *, has_new_labels: bool
+) -> tuple[set[str], dict[str, str]]:
+    """Return the ids of a repack's samples that its original bars, and the licences that differ there, by id."""
     barred_ids = original.read_left_out("not_dropped")["clip_id"]
     if not len(barred_ids) and not has_new_labels:
-        return
-    rows = SampleTable(changes.root, record).read(["clip_id", "licence"], "not_dropped")
-    is_dropped = pc.is_in(rows["clip_id"], barred_ids)
-    changes.dropped_ids.update(rows["clip_id"].filter(is_dropped).to_pylist())
-    if has_new_labels:
-        # Look the samples up in the original. One that it has lost gets null, and so does not count as different.
-        original_rows = original.read(["clip_id", "licence"], "not_dropped")
-        original_rows = original_rows.take(pc.index_in(rows["clip_id"], original_rows["clip_id"]))
-        corrected = original_rows.filter(pc.not_equal(rows["licence"], original_rows["licence"])).to_pydict()
-        changes.licences.update(zip(corrected["clip_id"], corrected["licence"], strict=True))
-    if changes.changed_original is None and (changes.dropped_ids or changes.licences):
-        changes.changed_original = original.root
+        return set(), {}
+    rows = SampleTable(root, record).read(["clip_id", "licence"], "not_dropped")
+    dropped_ids = set(rows["clip_id"].filter(pc.is_in(rows["clip_id"], barred_ids)).to_pylist())
+    if not has_new_labels:
+        return dropped_ids, {}
+
+    # Look the samples up in the original. One that it has lost gets null, and so does not count as different.
+    original_rows = original.read(["clip_id", "licence"], "not_dropped")
+    original_rows = original_rows.take(pc.index_in(rows["clip_id"], original_rows["clip_id"]))
+    corrected = original_rows.filter(pc.not_equal(rows["licence"], original_rows["licence"])).to_pydict()
+    return dropped_ids, dict(zip(corrected["clip_id"], corrected["licence"], strict=True))
 
 
 def _count_taken_down(

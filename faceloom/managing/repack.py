@@ -178,12 +178,10 @@ def repack(
         # Each new dataset is completed only when this block ends. ``stored_layers[0]`` is the base layer.
         new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, record, out))}
         stored_layers = _load_ledgers(dataset, record, layers)
-        selected_rows, scope_notes = _restrict_to_scope(
-            sample_table, stored_layers[0], _select_rows(usable, stored_layers[0]), scope
-        )
-
-        if renew:
+        selected_rows = _select_rows(usable, stored_layers[0])
+        if renew:  # This comes first, so that a refusal names the dataset in which the samples were dropped.
             stored_layers[0], selected_rows = _apply_changes(stored_layers[0], selected_rows, changes)
+        selected_rows, scope_notes = _restrict_to_scope(sample_table, stored_layers[0], selected_rows, scope)
 
         # Apply the limits. ``traits`` describes all samples of the dataset, such as their person and source, and both
         # masks are over its rows.

@@ -10,8 +10,7 @@ track of another dataset. Ids are derived from names, so two datasets may use on
 therefore compared together with the checksums of their video files.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 import numpy as np
@@ -21,15 +20,11 @@ import pyarrow.compute as pc
 from faceloom.array_types import Flags
 from faceloom.arrow.id_index import is_among
 from faceloom.duplicates.equal_files import mask_shared_places, read_file_checksums, read_places
-from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.decisions import left_out
-from faceloom.shards.format.inventory import INVENTORY_NAME
 from faceloom.shards.format.source_identity import pair_with_checksums
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.relations import RELATIONS_NAME, concat_relations
-from faceloom.storage.versions import get_etag, read_change_stamps
+from faceloom.shards.side_tables.relations import concat_relations
 
 _COPY_REASON = f"{left_out.COPY_REASON_PREFIX}a sample in another dataset of the mix"
 _DROPPED_REASON = f"{_COPY_REASON}, which {left_out.DROPPED_REASON}"
@@ -105,24 +100,6 @@ def find_cross_dataset_copies(
             barred_rows.take(pc.index_in(barred_rows["clip_id"].unique(), barred_rows["clip_id"])),
         )
     return copies
-
-
-def read_input_stamps(roots: Sequence[Path]) -> dict[Path, object] | None:
-    """Return the change stamps of the files that determine the copies among these complete datasets.
-
-    While the result is unchanged, so is that of :func:`find_cross_dataset_copies` without ``list_excluded``.
-
-    This costs one listing per remote dataset. The result is None if a storage cannot be listed, or has no ETags.
-    """
-    # The inventory lists the receipts, of which a dataset may gain one without losing a sample.
-    names = [RECORD_NAME, RELATIONS_NAME, INVENTORY_NAME]
-    names += [kind.name for kind in DATASET_FILE_KINDS if kind.affects == "scope"]
-    try:
-        stamps = read_change_stamps(root / name for root in roots for name in names)
-    except OSError:
-        return None
-    record_stamps = (stamps.get(root / RECORD_NAME) for root in roots)
-    return stamps if all(get_etag(stamp) if isinstance(stamp, dict) else stamp for stamp in record_stamps) else None
 
 
 class _Member(NamedTuple):

@@ -18,10 +18,11 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.lineage.outdated import refuse_outdated
+from faceloom.lineage.outdated import find_changes, refuse_outdated
+from faceloom.lineage.stamps import read_input_stamps
 from faceloom.shards.contents.table import SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.left_out import make_left_out_rows
+from faceloom.shards.decisions.left_out import DROPPED_REASON, make_left_out_rows
 from faceloom.shards.decisions.stills import StillRow, resolve_still_decisions
 from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.query.vocabulary import Vocabulary, read_vocabulary
@@ -36,7 +37,8 @@ Work = Literal["new", "resumed", "update"]
 
 - ``new``: a new reader, run or derivative. The build must be finished, and a repack must be up to date.
 - ``resumed``: a run that has its own list of samples. Only a repack that has missed a takedown is refused.
-- ``update``: a step of a command that is still changing the dataset, or a report. Nothing is refused.
+- ``update``: a step of a command that is still changing the dataset, an update of an export, or a report. Nothing is
+  refused, so a repack lacks the samples that its original has since dropped or replaced.
 """
 _UNMATCHED_REASON = "does not meet the condition"
 
@@ -129,7 +131,7 @@ def find_usable_samples(
         where: An SQL condition that the samples must meet.
         vocabulary: The people and joined columns that it may name. By default, those of any of the datasets.
         held_out: The validation data of a training run.
-        others: Further datasets of the same run, whose takedowns count too.
+        others: Further datasets of the same run, whose takedowns count too, apart from those of licences.
         searches_buckets: Whether the original of a repack may be looked for in remote storage.
         cache: Where to keep the comparison of several datasets for the next call with the same ones.
 
@@ -143,6 +145,8 @@ def find_usable_samples(
     for table in tables if scope != "stored" else ():
         refuse_unfit_dataset(table.root, work, table.record, searches_buckets=searches_buckets)
         table.sources.exclude(find_put_back(table), is_barred=True)
+        if work == "update":
+            _exclude_dropped_in_originals(table)
     if len(tables) + len(others) > 1:
         _compare_datasets(results, others, where, cache)
     if held_out is not None:
@@ -177,11 +181,19 @@ def refuse_unfit_dataset(
     refuse_outdated(root, record, only_takedowns=work == "resumed", searches_buckets=searches_buckets)
 
 
+def _exclude_dropped_in_originals(table: SampleTable) -> None:
+    """Bar the samples of a repack that one of its originals has dropped or replaced since it was made."""
+    if table.record.repacked and (dropped_ids := find_changes(table.root, table.record).dropped_ids):
+        rows = table.read(["clip_id", "part"], "stored")
+        dropped_rows = rows.filter(is_among(rows["clip_id"], pa.array(dropped_ids, pa.string())))
+        table.sources.exclude(make_left_out_rows(dropped_rows, DROPPED_REASON), is_barred=True)
+
+
 def _compare_datasets(
     results: Sequence[UsableSamples], others: Sequence[Path], where: str | None, cache: ComparisonCache | None
 ) -> None:
     """Exclude from each dataset what another one has taken down, dropped or excluded by name, or supplies itself."""
-    from faceloom.usable.copies import find_cross_dataset_copies, read_input_stamps
+    from faceloom.usable.copies import find_cross_dataset_copies
 
     # A condition may depend on any table, and an unfinished dataset grows without a change to its record.
     tables = [result.table for result in results]

@@ -14,6 +14,7 @@ from faceloom.exports.plan import prepare
 from faceloom.ingest.corrections.amendment import amend_dataset
 from faceloom.ingest.corrections.differences import LABEL_COLUMNS
 from faceloom.managing.repack import repack
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from tests.takedown.datasets import clip_id, decision, make, members, texts
@@ -92,6 +93,22 @@ def test_it_is_usable_again_once_the_drop_is_undone(root, packed):
     drop(root, "a")
     drop(root, "a", "keep")
     assert len(faceloom.open(packed)) == 3
+
+
+def test_the_datasets_are_compared_again_only_after_a_change(root, tmp_path, monkeypatch):
+    drop(root, "a")
+    repack(root, packed := tmp_path / "train", 9)
+    dataset = faceloom.open(packed)
+    assert len(dataset) == 2
+
+    opened = []
+    monkeypatch.setattr(
+        "faceloom.lineage.outdated.SampleTable", lambda *args: opened.append(args) or SampleTable(*args)
+    )
+    assert (len(dataset), len(dataset.samples()), len(faceloom.open(packed)), opened) == (2, 2, 2, [])
+    drop(root, "b")
+    with pytest.raises(UserError, match="1 sample was dropped"):
+        len(dataset)
 
 
 def test_a_moved_original_still_counts_and_a_deleted_one_does_not(root, packed, tmp_path):

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.stamps import read_input_stamps
 from faceloom.reading.dataset import Dataset, NothingFound
 from faceloom.reading.export import ExportDataset
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
@@ -30,7 +31,6 @@ from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
 from faceloom.shards.query.vocabulary import Vocabulary
-from faceloom.usable.copies import read_input_stamps
 from faceloom.usable.samples import ComparisonCache, find_usable_samples, refuse_unfit_dataset
 
 if TYPE_CHECKING:
