@@ -54,9 +54,11 @@ def find_taken_down_elsewhere(tables: Sequence[SampleTable], others: Sequence[Pa
     """Return, for each dataset, a left-out row for each sample that matches a takedown which it has not had itself.
 
     Args:
-        others: Further datasets whose takedowns count.
+        others: Further datasets whose takedowns count, such as the training data for a validation set. Their takedowns of
+            licences do not, because footage that may not be trained on may still be a benchmark.
     """
-    keys_by_root = {root: read_takedown_keys(root) for root in others}
+    other_keys = {root: read_takedown_keys(root) for root in others}
+    keys_by_root = {root: _drop_licence_keys(keys) for root, keys in other_keys.items()}
     keys_by_root |= {table.root: table.taken_down for table in tables}
     results = []
     for table in tables:
@@ -68,14 +70,22 @@ def find_taken_down_elsewhere(tables: Sequence[SampleTable], others: Sequence[Pa
         )
         rows = _find_matches(table, missed) if missed else left_out.SCHEMA.empty_table()
         if len(rows):
+            removes_licences = any(other_keys[root].knows("licence") for root in roots if root in other_keys)
             logger.warning(
-                "%s: skipping %s a takedown in another dataset; to apply that takedown here, run: %s",
+                "%s: skipping %s a takedown in another dataset; to apply that takedown here%s, run: %s",
                 table.root,
                 pluralize(len(rows), "sample that matches", "samples that match", grouped=True),
+                ", and also delete all footage under the licences that were taken down there" * removes_licences,
                 format_command("takedown", *roots, table.root),
             )
         results.append(rows)
     return results
+
+
+def _drop_licence_keys(taken_down: TakedownKeys) -> TakedownKeys:
+    """Return the keys without those that bar a licence."""
+    keys = frozenset(key for key in taken_down.keys if not key.startswith("licence:"))
+    return TakedownKeys(keys, keys & taken_down.keys_without_checksums)
 
 
 def _find_matches(table: SampleTable, taken_down: TakedownKeys) -> pa.Table:

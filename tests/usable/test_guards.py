@@ -60,6 +60,23 @@ def test_a_mix_obeys_the_takedown_of_a_person_and_of_a_licence(tmp_path):
     assert list_served(first, second) == ["0 c", "1 z"]
 
 
+def test_validation_obeys_the_takedown_of_a_person_and_keeps_a_licence(tmp_path, caplog):
+    data = cast(tmp_path / "data", video("a", "a", person_id="anna"), video("b", "b", licence="NC"), video("c", "c"))
+    bench = cast(
+        tmp_path / "bench",
+        video("x", "x", person_id="anna", licence="NC"),
+        video("y", "y", licence="NC"),
+        video("b", "b", licence="NC"),
+    )
+    take([data], Request(licences=("NC",)))
+    assert show(bench, LeftOutSamples.from_job(make_job([data], bench)).held_out) == {"x", "y", "b"}
+    assert "takedown" not in caplog.text
+
+    take([data], Request(persons=("anna",)))
+    assert show(bench, LeftOutSamples.from_job(make_job([data], bench)).held_out) == {"y", "b"}
+    assert "also delete all footage under the licences" in caplog.text
+
+
 @pytest.mark.parametrize("is_in_second", [False, True])
 def test_a_mix_bars_the_known_duplicates_of_a_takedown(tmp_path, is_in_second):
     camera = in_file("1:camera", CAMERA)
