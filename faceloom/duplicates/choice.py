@@ -8,7 +8,7 @@ All times here are counted in looks. A *seam* is where a long video was split in
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, product
 from statistics import fmean
 
 import numpy as np
@@ -44,7 +44,8 @@ def iter_copy_rows(
 
     Tracks that are connected by alignments share a ``footage`` number. Only a sample that is left out has
     ``better_samples``, which replace it, and ``better_source``, the source of the first of them. An unsampled track
-    replaces nothing, and has one row under its own id.
+    replaces nothing and connects nothing, because its copies may be different excerpts of it. It has a row under its own
+    id for each ``footage`` that it shows.
 
     Args:
         tracks: All aligned tracks and those that adjoin them, by their index in ``signatures``.
@@ -64,8 +65,7 @@ def iter_copy_rows(
     for group in _group_connected_tracks(
         alignments_by_track, chain.from_iterable(alignments_by_track.values()), tracks
     ):
-        sampled_tracks = sort_best_first([track for track in group if track.samples])
-        for track in (*sampled_tracks, *(track for track in group if not track.samples)):
+        for track in sort_best_first(group) if len(group) > 1 else group:
             number = number_by_track_id[track.track_id]
             live_alignments = [
                 alignment
@@ -73,13 +73,15 @@ def iter_copy_rows(
                 if alignment.a not in replaced and alignment.b not in replaced
             ]
             replacements = chooser.decide(number, live_alignments) if track.samples else {track.track_id: []}
-            for sample, better_samples in replacements.items():
+            others = () if track.samples else (tracks[alignment.b] for alignment in alignments_by_track[number])
+            shown = {footage[other.track_id] for other in others if other.samples} or {footage[track.track_id]}
+            for (sample, better_samples), footage_number in product(replacements.items(), sorted(shown)):
                 yield {
                     "clip_id": sample,
                     "part": track.part,
                     "track": track.track_id,
                     "source_key": track.source[1],
-                    "footage": footage[track.track_id],
+                    "footage": footage_number,
                     "better_source": chooser.source_keys[better_samples[0]] if better_samples else None,
                     "better_samples": better_samples or None,
                 }
@@ -145,9 +147,10 @@ def _group_connected_tracks(
     numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, SignatureTrack]
 ) -> list[list[SignatureTrack]]:
     """Group the tracks with the indices ``numbers`` into those that ``alignments`` connect. Groups and their members
-    are ordered by track id.
+    are ordered by track id. An unsampled track is a group of its own.
     """
-    a, b = np.array([alignment[:2] for alignment in alignments]).T
+    pairs = [(a, b) for a, b, *_ in alignments if tracks[a].samples and tracks[b].samples]
+    a, b = np.array(pairs, np.int64).reshape(-1, 2).T
     labels = label_components(a, b, max(numbers) + 1)
     groups = defaultdict(list)
     for number in sorted(numbers, key=lambda number: tracks[number].track_id):

@@ -75,7 +75,9 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
             sample: {"clip_id": sample, **track_columns} for sample in track.samples if sample not in row_by_sample
         }
 
-    footage_sets = scipy.cluster.hierarchy.DisjointSet(row["footage"] for row in row_by_sample.values())
+    # An unsampled track may have several rows, of which the mapping holds only the last.
+    all_rows = [*row_by_sample.values(), *(row for row in rows if row_by_sample[row["clip_id"]] is not row)]
+    footage_sets = scipy.cluster.hierarchy.DisjointSet(row["footage"] for row in all_rows)
     worse_samples = {row["clip_id"] for row in rows if row["better_source"]}
     repeats = dict[str, list[str]]()
     current_tracks = tracks.filter(pc.invert(tracks["replaced"]))
@@ -93,7 +95,8 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
 
     # Mark the repeats. A worse copy whose better sample is itself a repeat now points to the samples that replace that
     # one.
-    for sample, row in row_by_sample.items():
+    for row in all_rows:
+        sample = row["clip_id"]
         row["footage"] = footage_sets[row["footage"]]
         if sample in repeats:
             row.update(better_source=row["source_key"], better_samples=repeats[sample])
@@ -104,7 +107,7 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
                 for kept_sample in repeats.get(better_sample, [better_sample])
             )
             row["better_samples"] = list(dict.fromkeys(kept_samples))
-    return list(row_by_sample.values())
+    return all_rows
 
 
 def _iter_source_rows(tracks: pa.Table) -> Iterator[Ints]:

@@ -40,6 +40,7 @@ from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_
 from faceloom.takedown.search.gaps import (
     SearchGap,
     find_alias_gaps,
+    find_late_gaps,
     find_search_gaps,
     find_untracked_gaps,
     list_uncompared_sources,
@@ -183,8 +184,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     named_source_rows = selection.get_named_source_rows()
     neighbouring_samples = selection.get_neighbouring_samples()
     remaining_by_dataset = [selection.get_remaining_rows(dataset_index) for dataset_index in range(len(roots))]
-    keys = selection.collect_keys(request).union(
-        selection.collect_content_keys(surveys),
+    present_keys = selection.collect_keys(request) | selection.collect_content_keys(surveys)
+    keys = present_keys.union(
         leftover_keys,
         taken_before.keys,
         *(recognised.keys for recognised in people),
@@ -268,6 +269,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         # Collect the footage that could not be searched, now or by the takedowns that this one continues.
         gaps = tuple(find_alias_gaps(remaining_rows, TakedownKeys(keys), taken_down))
         gaps += tuple(find_untracked_gaps(copies[dataset_index].untracked))
+        if dataset_index in original_indices and not videos.originals[dataset_index] and len(remaining_rows):
+            gaps += tuple(find_late_gaps(root, TakedownKeys(dataset_earlier_keys), taken_before, present_keys))
         if (request.persons or people[dataset_index].face_tracks_to_remove) and any(map(has_face_embeddings, records)):
             gaps += tuple(
                 find_search_gaps(

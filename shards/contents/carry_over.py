@@ -6,22 +6,32 @@ Each function handles one kind of file, and is registered in ``kinds.py``.
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import groupby
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.id_index import IdIndex
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions, write_decisions
+from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.side_tables.measures import read_measure_values, read_measures, read_vectors, write_blocks
 from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.prompts import PromptsRecord, read_prompts, write_prompts
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from faceloom.shards.side_tables.reviewed_people import drop_review_columns
-from faceloom.shards.side_tables.signatures import copy_signatures
+from faceloom.shards.side_tables.signatures import (
+    ID_SEPARATOR,
+    SIGNATURE_FOLDER,
+    copy_block_signatures,
+    copy_signatures,
+)
 from faceloom.shards.side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
+from faceloom.storage.whole_files import block_numbers
 
 
 @dataclass(frozen=True)
@@ -55,24 +65,52 @@ class DerivedDataset:
 
 
 def carry_signatures(derived: DerivedDataset) -> None:
-    """Copy the signatures (fingerprints) of the new dataset's tracks, with their face embeddings if it may get these."""
+    """Copy the signatures (fingerprints) of the new dataset's tracks, with their face embeddings if it may get these.
+
+    With the whole ledger, the faces without samples keep their signatures too, so that a takedown can compare them.
+    """
     tracks = derived.samples["track"].combine_chunks()
-    copy_signatures(derived.source, derived.out, tracks, with_embeddings=derived.embeddings)
+    if not derived.has_whole_ledger or derived.record.repacked:  # A repack's signatures lie in other blocks.
+        copy_signatures(derived.source, derived.out, tracks, with_embeddings=derived.embeddings)
+        return
+    track_index = IdIndex(tracks)
+    blocks = [block for block in block_numbers(derived.source / SIGNATURE_FOLDER) if block < len(derived.blocks)]
+    for block, rows in iter_ledger_fragments(derived.source, ["clip_id", "stretches"], blocks):
+        copy_block_signatures(
+            derived.source, derived.out, block, track_index, _locate_samples(rows), with_embeddings=derived.embeddings
+        )
+
+
+def _locate_samples(rows: pa.Table) -> dict[str, dict[str, Any]]:
+    """Map each sample in a ledger fragment to the entry and the place of its face track, which consists of the
+    consecutive stretches with the same ``lane`` and face box.
+    """
+    places: dict[str, dict[str, Any]] = {}
+    for row in rows.to_pylist():
+        for (lane, face), run in groupby(row.get("stretches") or (), lambda each: (each["lane"], each.get("face"))):
+            stretches = list(run)
+            span = {"t0_s": stretches[0]["t0_s"], "t1_s": stretches[-1]["t1_s"]}
+            place = {"clip_id": row["clip_id"], "lane": lane, "face": face, **span}
+            places |= {stretch["sample"]: place for stretch in stretches if stretch["sample"] and lane is not None}
+    return places
 
 
 def carry_copies(derived: DerivedDataset) -> None:
     """Copy the rows of ``copies.parquet`` (the near-duplicates) for the new dataset's samples, with their new blocks.
 
-    A worse copy whose better sample stays behind is no longer left out.
+    A worse copy whose better sample stays behind is no longer left out. The rows of unsampled tracks are copied only
+    with the whole ledger.
     """
     if not len(copies := read_copies(derived.source)):
         return
     copy_ids = copies["clip_id"].combine_chunks()
     sample_ids = derived.samples["clip_id"].combine_chunks()
+    unsampled = copies.filter(pc.match_substring(copy_ids, ID_SEPARATOR))
     copies = drop_copy_rows(copies, copy_ids.filter(pc.invert(pc.is_in(copy_ids, sample_ids))))
-    write_copies(
-        derived.out, with_columns(copies, part=derived.samples["part"].take(pc.index_in(copies["clip_id"], sample_ids)))
-    )
+    copies = with_columns(copies, part=derived.samples["part"].take(pc.index_in(copies["clip_id"], sample_ids)))
+    if derived.has_whole_ledger and len(unsampled):
+        copies = pa.concat_tables([copies.cast(unsampled.schema), unsampled]).sort_by("clip_id")
+    write_copies(derived.out, copies)
 
 
 def carry_people(derived: DerivedDataset) -> None:

@@ -79,6 +79,8 @@ class DatasetErasure:
     """The track ids of the removed face tracks. ``rows`` may not have them all: ``verify --forget shards`` deletes the
     ledger rows of damaged blocks, but leaves their face tracks in ``people.parquet``.
     """
+    removed_unsampled_ids: Sequence[str] = ()
+    """The ids of the removed unsampled tracks (see ``signatures.py``), whose entries may stay."""
 
     @cached_property
     def removed_ids(self) -> pa.Array:
@@ -118,7 +120,7 @@ def erase_relations(erasure: DatasetErasure, name: str) -> None:
 
 
 def erase_copies(erasure: DatasetErasure, _name: str) -> None:
-    """Prepare ``copies.parquet`` without the removed samples.
+    """Prepare ``copies.parquet`` without the removed samples and unsampled tracks.
 
     If only some copies of the same footage are removed, the table is marked as outdated, so that the next build chooses
     the best copy again.
@@ -126,11 +128,12 @@ def erase_copies(erasure: DatasetErasure, _name: str) -> None:
     old_copies = read_copies(erasure.root)
     if (base := get_base_checksum(old_copies)) is None:  # The dataset has no such file.
         return
-    new_copies = drop_copy_rows(old_copies, erasure.removed_ids)
+    removed_ids = pa.concat_arrays([erasure.removed_ids, pa.array(erasure.removed_unsampled_ids, pa.string())])
+    new_copies = drop_copy_rows(old_copies, removed_ids)
 
     # Samples that are connected by copies share a number in `footage`. The table stays valid only if each such group is
     # removed whole or not at all. An empty base marks it as outdated.
-    affected_footage = old_copies["footage"].filter(pc.is_in(old_copies["clip_id"], erasure.removed_ids)).unique()
+    affected_footage = old_copies["footage"].filter(pc.is_in(old_copies["clip_id"], removed_ids)).unique()
     unaffected_copies = old_copies.filter(pc.invert(pc.is_in(old_copies["footage"], affected_footage)))
     write_copies(
         erasure.prepared,

@@ -14,7 +14,7 @@ Readers of samples do not need signatures, and a dataset may have none.
 
 import io
 import tempfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -211,6 +211,18 @@ def prepare_signatures_without(
         _write_block_file(prepared, block, pa.concat_tables([sampled, filter_unsampled(unsampled).cast(SCHEMA)]))
 
 
+def list_removed_unsampled(
+    root: Path, blocks: Iterable[int], filter_unsampled: Callable[[pa.Table], pa.Table]
+) -> list[str]:
+    """Return the ids of the unsampled tracks in some blocks that ``filter_unsampled`` does not let through."""
+    removed_ids = set[str]()
+    for block in blocks:
+        if _get_path(root, block).exists():
+            unsampled = read_block(root, block).filter(pc.field("lane").is_valid())
+            removed_ids |= {*unsampled["track_id"].to_pylist()} - {*filter_unsampled(unsampled)["track_id"].to_pylist()}
+    return sorted(removed_ids)
+
+
 def _get_path(root: Path, block: int) -> Path:
     """Return the path of a block's signatures."""
     return root / SIGNATURE_FOLDER / f"{block_name(block)}.parquet"
@@ -244,6 +256,37 @@ def copy_signatures(source: Path, out: Path, clip_ids: pa.Array, *, with_embeddi
             selected_rows = with_columns(selected_rows, person=pa.nulls(len(selected_rows), pa.binary()))
         if len(selected_rows):
             _write_block_file(out, block, selected_rows)
+
+
+def copy_block_signatures(
+    source: Path,
+    out: Path,
+    block: int,
+    track_index: IdIndex,
+    places: Mapping[str, Mapping[str, Any]],
+    *,
+    with_embeddings: bool,
+) -> None:
+    """Copy a block's signatures, including the unsampled tracks, to a dataset that has the same ledger rows.
+
+    Args:
+        track_index: The tracks that have samples in ``out``. Any other track becomes an unsampled one, or is left out
+            if its place is unknown.
+        places: The entry's ``clip_id`` and the ``lane``, ``t0_s``, ``t1_s`` and ``face`` of tracks, by their ids.
+    """
+    path = _get_path(source, block)
+    table = _read_file(path, parquet_source(path))
+    if not with_embeddings:
+        table = with_columns(table, person=pa.nulls(len(table), pa.binary()))
+    is_unchanged = pc.or_(table["lane"].is_valid(), track_index.find(table["clip_id"]).is_valid())
+    newly_unsampled = [
+        {**row, **places[row["clip_id"]], "person": None}
+        for row in table.filter(pc.invert(is_unchanged)).to_pylist()
+        if row["clip_id"] in places
+    ]
+    table = pa.concat_tables([table.filter(is_unchanged).cast(SCHEMA), pa.Table.from_pylist(newly_unsampled, SCHEMA)])
+    if len(table):
+        _write_block_file(out, block, table)
 
 
 @dataclass(frozen=True)

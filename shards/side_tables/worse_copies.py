@@ -33,8 +33,8 @@ SCHEMA = pa.schema(
 """The columns of the table, which has one row per sample. Tracks that are connected by copies have the same
 ``footage``. ``part`` is the number of the sample's block, and ``source_key`` names its source. ``better_samples`` are
 the samples that show the footage better. Only a sample that is left out for them also has ``better_source``, which is
-written as ``dataset/key`` if the key is ambiguous. An unsampled track (see ``signatures.py``) has one row, with its own id
-as ``clip_id`` and ``track``.
+written as ``dataset/key`` if the key is ambiguous. An unsampled track (see ``signatures.py``) connects no tracks. It has
+a row for each ``footage`` that it shows, with its own id as ``clip_id`` and ``track``.
 """
 
 

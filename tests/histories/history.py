@@ -448,7 +448,7 @@ class History(RuleBasedStateMachine):
         for mirror in self.mirrors:
             copy_over(self.studio.out, mirror)
         first, *named = self.random.sample(folders := [self.studio.out, *self.model.named], len(folders))
-        self.carry_out(lambda: self.succeed("takedown", *named, *request, dataset=first))
+        self.carry_out(lambda: self.finish_takedown(*named, *request, dataset=first))
         self.is_erasing = False
         if self.target != "musubi":  # clips wait for other references
             self.build()
@@ -603,6 +603,14 @@ class History(RuleBasedStateMachine):
     def succeed(self, *command, **options):
         code, told = self.studio.run(*command, **options)
         assert code == 0, told
+
+    def finish_takedown(self, *arguments, dataset):
+        """A build that is reached after the others have lost the fingerprints must be checked by hand."""
+        code, told = self.studio.run("takedown", *arguments, dataset=dataset)
+        if code:
+            text = " ".join(told.split())
+            assert any(f"duplicates of {what} that was taken down" in text for what in ("the footage", "a video")), told
+            self.succeed("takedown", *arguments, "--checked", dataset=dataset)
 
     def carry_out(self, command):
         """Some commands are stopped after one of their writes, and run again."""

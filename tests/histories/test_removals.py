@@ -241,8 +241,12 @@ class RemovalHistory(RuleBasedStateMachine):
         self.repeat(copy)
 
     def repeat(self, other):
-        """Without a request, what was taken down from either build goes from both."""
-        self.erase(self.random.sample([self.jan, other], 2), self.jan.removed | other.removed)
+        """Without a request, what was taken down from either build goes from both.
+
+        Footage that neither has any longer cannot be compared, so the user must look for its duplicates.
+        """
+        is_gone = bool((self.jan.removed ^ other.removed) - self.jan.takes - other.takes)
+        self.erase(self.random.sample([self.jan, other], 2), self.jan.removed | other.removed, *["--checked"] * is_gone)
 
     def repeat_request(self, take):
         self.erase([self.jan], {take}, "--source", self.names[take][0])

@@ -5,15 +5,18 @@ import shutil
 from dataclasses import replace
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from faceloom.duplicates.best_copies import choose_best_copies
-from faceloom.managing.repack import repack
+from faceloom.managing.repack import repack, rewrite
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.where import select_ids
 from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.shards.side_tables.signatures import Signature, SignedFaceTrack, read_block, write_signatures
+from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
@@ -89,6 +92,7 @@ def test_a_video_loses_only_the_rejected_face_that_is_a_duplicate(tmp_path):
     assert is_barred(root, "other.mp4")  # Other settings might make a sample of that face.
     assert [holds(root, each) for each in (PROXY[1], bystander, OTHER[1])] == [False, True, True]
     assert len(read_block(root, 0)) == 2
+    assert read_copies(root).to_pylist() == []
 
 
 @pytest.mark.parametrize(("by_track", "left"), [(True, ["camera.mp4"]), (False, [])])
@@ -156,3 +160,55 @@ def test_a_takedown_says_what_it_could_not_compare(tmp_path, run):
 
     assert [found["uncompared"] for found in json.loads(run(*command, "--json")[1])] == [["proxy.mp4"], ["later.mp4"]]
     assert "not compared, for lack of a fingerprint: proxy.mp4" in run(*command)[1]
+
+
+@pytest.mark.parametrize("repeats", [False, True])
+def test_a_rejected_video_does_not_link_its_excerpts(tmp_path, repeats):
+    excerpts = [video("a.mp4", (0, 10)), video("b.mp4", (25, 35), (26,))]
+    excerpts += [video("b.mp4", (25, 35), (26,), at_s=50)] * repeats
+    root = build(tmp_path / "set", rejected(video("full.mp4", (0, 40))), *excerpts)
+    assert sources(root, "with_copies(source_key = 'full.mp4')") == ["a.mp4", "b.mp4"]
+    assert sources(root, "with_copies(source_key = 'a.mp4')") == ["a.mp4"]
+
+    take([root], Request(sources=("a.mp4",)))
+
+    assert (sources(root), is_barred(root, "full.mp4")) == (["b.mp4"], True)
+
+
+@pytest.mark.parametrize("request_", [(), ("--source", "camera.mp4")])
+def test_a_build_that_is_added_later_must_be_checked_by_hand(tmp_path, run, request_):
+    first, second = build(tmp_path / "jan", CAMERA, OTHER), build(tmp_path / "feb", LATER, PROXY)
+    assert run("takedown", first, "--source", "camera.mp4")[0] == 0
+    command = ("takedown", first, second, *request_)
+
+    code, told, _ = run(*command)
+    assert (code, "not searched for duplicates" in told) == (1, True)
+    assert [run(*command, *more)[0] for more in ((), ("--checked",), ())] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("earlier", ["both", "backup", "licence"])
+def test_a_later_takedown_is_complete_if_no_comparison_is_missed(tmp_path, run, earlier):
+    first = build(tmp_path / "jan", video("camera.mp4", licence="NC"), OTHER)
+    roots = [first, build(tmp_path / "feb", LATER, PROXY)]
+    roots += [shutil.copytree(first, tmp_path / "backup")] if earlier == "backup" else []
+    request = ("--licence", "NC") if earlier == "licence" else ("--source", "camera.mp4")
+    assert run("takedown", *(roots if earlier == "both" else [first]), *request)[0] == 0
+
+    assert [run("takedown", *roots)[0] for _ in range(2)] == [0, 0]
+    assert ("proxy.mp4" in sources(roots[1])) == (earlier == "licence")
+
+
+def test_stricter_filters_keep_the_signatures_of_all_rejected_faces(tmp_path):
+    third = video("third.mp4", px=150)
+    root = build(tmp_path / "set", OTHER, rejected(PROXY), third, CAMERA)
+    rows = pq.read_table(root / "ledger").to_pylist()
+    rows[2] |= {"outcome": "rejected", "rule": "sharpness"}
+    ledger = pa.Table.from_pylist(rows, pq.read_table(root / "ledger").schema)
+    rewrite(root, strict := tmp_path / "strict", ledger, DatasetRecord.load(root).config)
+    assert [holds(strict, each[1]) for each in (PROXY, third)] == [True, True]
+    assert sources(strict, "with_copies(source_key = 'proxy.mp4')") == ["camera.mp4"]
+
+    take([strict], Request(sources=("camera.mp4",)))
+
+    assert [is_barred(strict, f"{name}.mp4") for name in ("proxy", "third", "other")] == [True, True, False]
+    assert [holds(strict, each[1]) for each in (PROXY, third, OTHER)] == [False, False, True]

@@ -61,7 +61,7 @@ from faceloom.shards.side_tables.people import read_people, write_people
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.reviewed_people import revert_review
-from faceloom.shards.side_tables.signatures import prepare_signatures_without
+from faceloom.shards.side_tables.signatures import list_removed_unsampled, prepare_signatures_without
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.atomic_replace import NEXT_FOLDER
 from faceloom.storage.urls import is_remote
@@ -527,6 +527,7 @@ class _DatasetRemoval:
             blocks,
             find_trusted_blocks,
             self._tracks_of_face_track,
+            list_removed_unsampled(self._root, self._affected_entries_by_block, self._lost_face_tracks.filter_rows),
         )
 
         # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.

@@ -16,7 +16,9 @@ from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
+from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.side_tables.sources import read_sources
+from faceloom.storage.whole_files import block_numbers
 from faceloom.takedown.rows import mask_among, mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.contents import find_aliased_rows
 
@@ -124,7 +126,7 @@ def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: TakedownKeys)
         yield SearchGap(
             f"some footage or photos had not been read when the person was taken down; {_LOOK_ADVICE}", keys
         )
-    if keys := frozenset(key for key in earlier_gap_keys.keys if key.startswith(f"{_UNCOMPARED}:")):
+    if keys := _select_keys(earlier_gap_keys.keys, _UNCOMPARED):
         yield SearchGap(_UNCOMPARED_WARNING.format("a video that was taken down"), keys)
 
 
@@ -132,6 +134,42 @@ def find_untracked_gaps(rows: pa.Table) -> Iterator[SearchGap]:
     """Yield one gap for the ledger rows of the named videos without any signature, unless they show no face."""
     if len(rows := rows.filter(~mask_among(rows["rule"], pa.array(_RULES_WITHOUT_FACES)))):
         yield _make_gap(_UNCOMPARED_WARNING, rows, _UNCOMPARED)
+
+
+def find_late_gaps(
+    root: Path, own_keys: TakedownKeys, earlier_keys: TakedownKeys, present_keys: frozenset[str]
+) -> Iterator[SearchGap]:
+    """Yield one gap if the dataset ``root`` gets an earlier takedown whose signatures are gone, so that its own cannot be
+    compared with them.
+
+    There is no gap if one of the datasets still has the removed videos, as a backup does. Nor is there one after the
+    takedown of a licence, which spares copies.
+
+    Args:
+        own_keys: The keys of the dataset's receipts.
+        earlier_keys: The keys of the takedowns that are repeated.
+        present_keys: The keys that the request and the rows that are now removed give, in any dataset.
+    """
+    lacking_keys = own_keys.find_lacking(earlier_keys.keys)
+    footage_keys = _select_keys(lacking_keys, "source", "clip", "track", "lane", "closed")
+    if not footage_keys or not block_numbers(root / SIGNATURE_FOLDER):
+        return
+
+    # A video without a checksum is known by its path, if at all. A further track of a video gives no new key of the video.
+    lacks_checksums = not footage_keys.isdisjoint(earlier_keys.keys_without_checksums)
+    video_keys = _select_keys(lacking_keys, "content", "partial", *(["file"] if lacks_checksums else []))
+    needs_removed_rows = lacks_checksums or _select_keys(lacking_keys, "track", "lane")
+    if not video_keys <= present_keys or (needs_removed_rows and not _select_keys(present_keys, "file")):
+        yield SearchGap(
+            "this dataset was not searched for duplicates of the footage that was taken down earlier, because its "
+            "fingerprints were deleted then; look for them yourself, and take them down with --source",
+            frozenset([key_of(_UNCOMPARED, " ".join(sorted(footage_keys)))]),
+        )
+
+
+def _select_keys(keys: frozenset[str], *kinds: str) -> frozenset[str]:
+    """Return those of ``keys`` that are of one of these kinds."""
+    return frozenset(key for key in keys if key.partition(":")[0] in kinds)
 
 
 def list_uncompared_sources(rows: pa.Table) -> tuple[str, ...]:
