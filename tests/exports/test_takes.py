@@ -212,7 +212,7 @@ def test_the_recipe_of_a_build_is_recovered(tmp_path, trainer, frames):
     )
     prepare(dataset, tmp_path / "export", trainer, ExportOptions(frames))
     recovered = recover_recipe(dataset, config)
-    assert (recovered.frames, recovered.overrides) == (frames, [])
+    assert (recovered.export_arguments.get("frames"), recovered.overrides) == (frames, [])
     assert read_record(tmp_path / "export").target.are_takes(read_record(tmp_path / "export").lengths) == (frames != 80)
 
 
