@@ -23,7 +23,8 @@ from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.reading.skipped import SkippedSamples
-from faceloom.splits.in_place import _build_skip_list, _read_training_samples
+from faceloom.splits.in_place import _build_skip_list
+from faceloom.splits.overlap import SampleSet
 from faceloom.splits.split import _find_groups
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
@@ -52,7 +53,9 @@ class People:
 
     def __init__(self, root: Path, num_held_out: int) -> None:
         self.root = find_dataset(root)
-        self._table, self._rows = _read_training_samples(self.root)
+        samples = SampleSet.from_dataset(self.root)
+        self._table = samples.table
+        self._rows = samples.rows
         self._person = _find_groups(self.root, self._table.record, self._rows).group
         people = np.random.default_rng(0).permutation(np.unique(self._person))
         self._held_out = people[:num_held_out]
