@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables import people
-from faceloom.shards.side_tables.measures import mentions_columns
+from faceloom.shards.side_tables.measures import list_sql_words, mentions_columns
 from faceloom.shards.side_tables.receipts import TakedownKeys, read_takedown_keys
 from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed, revert_review
 from faceloom.shards.side_tables.table_uses import TableUse, find_table_use
@@ -138,7 +138,7 @@ def read_vocabulary(table: SampleTable, where: str) -> Vocabulary:
     for measure in table.sources.measures:
         # A measure without a declaration is a user's table. The first field of its schema is `clip_id`.
         for column in list(measure.arrow_schema)[1:] if measure.declaration is None else ():
-            if mentions_columns(where, [column.name]):
+            if column.name.lower() in list_sql_words(where.lower()):
                 joined_fields[column.name] = column
                 use = find_table_use(table.root, measure.name)
                 if measure.has_skipped_rows or (measure.has_skipped_rows is None and "--skip-unknown" in use.options):

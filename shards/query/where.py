@@ -229,10 +229,11 @@ def _open_database(
         links: The tables that link copies, or none if the condition names no footage.
         vocabulary: Its joined columns are null where the dataset lacks them.
     """
+    # The schema also lacks a table of the dataset's own that is out of date, which the first call refuses as such.
+    columns = list_visible_columns(table, where)
     vocabulary.refuse_unjoined_tables(table.root, table.schema.names)
 
     # ``ledger`` has all stored samples. ``#clips`` also has the rejected videos, which ``with_copies`` may name too.
-    columns = list_visible_columns(table, where)
     null_fields = [field for name, field in vocabulary.joined_fields.items() if name not in table.schema.names]
     views = {
         "ledger": SampleView(table, columns, "stored", null_fields=null_fields),

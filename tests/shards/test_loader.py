@@ -80,11 +80,12 @@ def test_the_ranks_share_a_batch(samples: ShardedDataset) -> None:
 
 def test_the_state_counts_what_was_given_out_by_all_ranks_and_not_what_was_read_ahead(samples: ShardedDataset) -> None:
     plan = plan_of(samples)
+    run = {"digest": plan.digest, "seed": 3, "left_out": {samples.join.checksum: {}}}
     with Loader([samples], plan, 6, rank=1, world=2, consumed=12) as loader:
-        assert loader.state() == {"digest": plan.digest, "seed": 3, "consumed": 12}
+        assert loader.state() == run | {"consumed": 12}
         next(loader)
         next(loader)
-        assert loader.state() == {"digest": plan.digest, "seed": 3, "consumed": 24}
+        assert loader.state() == run | {"consumed": 24}
         assert (loader.served, loader.replaced) == (6, 0)
 
 

@@ -70,7 +70,8 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_invent
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
 
     after = files(DATASET) | files(FINISHED, "*.mp4")
-    assert {str(name) for name, _ in after.items() ^ before.items()} <= {
+    first_search = {"copies.parquet"}.difference(map(str, before))  # The oldest builds never looked for duplicates.
+    assert {str(name) for name, _ in after.items() ^ before.items()} - first_search <= {
         "README.md",
         "shards/.huggingface.yaml",
         "inventory.json",
