@@ -564,7 +564,7 @@ class History(RuleBasedStateMachine):
 
     def find_key(self, video, column="source_key"):
         takes = self.studio.takes()
-        rows = faceloom.open(self.studio.out).samples(["clip_id", column], scope="stored").to_pylist()
+        rows = faceloom.open(self.studio.dataset).samples(["clip_id", column], scope="stored").to_pylist()
         return next(row[column] for row in rows if takes[row["clip_id"]] == video.takes[0])
 
     def review(self, *decision):
