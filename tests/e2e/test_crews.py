@@ -9,6 +9,7 @@ from ray.cluster_utils import Cluster
 
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
+from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.exports.runner import _count_workers
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
@@ -47,6 +48,7 @@ def test_crews_curate_the_bytes_of_one_machine(manifest, undisturbed, resources,
     settings = load_lean("demo", CHEAP_SETTINGS)
     sizes = pool_sizes(settings.run, resources, settings)
     progress = Runner(prepare(settings, manifest, "out"), sizes, lambda _: None).run()
+    choose_best_copies(tmp_path / "out", "curate")  # as the command does after its run
     assert tree(tmp_path / "out") == tree(undisturbed)
     assert (progress.decided, progress.outcomes["kept"], progress.blocks_committed) == (7, 2, 4)
     assert any(line.startswith("absent failed in") for line in caplog.messages)

@@ -83,7 +83,9 @@ def uninterrupted(root: Path) -> list[list[str]]:
 
 def test_every_rank_would_save_the_same_three_values(killed: Path, root: Path) -> None:
     states = [json.loads((killed / f"state-{rank}.json").read_text()) for rank in range(2)]
-    assert states == [{"digest": open_plan(root)[1].digest, "seed": 11, "consumed": SAVED * GLOBAL_BATCH}] * 2
+    samples, plan = open_plan(root)
+    position = {"digest": plan.digest, "seed": 11, "consumed": SAVED * GLOBAL_BATCH}
+    assert states == [position | {"left_out": {samples.join.checksum: {}}}] * 2
 
 
 @pytest.mark.parametrize("world", [1, pytest.param(3, marks=pytest.mark.slow)])

@@ -103,7 +103,8 @@ def test_open_and_resumed_loaders_agree_on_any_number_of_ranks(root, dropped):
         read(loader)
         for gone, at in (("a", 20), ("ab", 40)):
             state = loader.state()
-            assert dropped or state.keys() == {"digest", "seed", "consumed"}  # as released versions stored it
+            if not dropped:  # as released versions stored it
+                state = {key: state[key] for key in ("digest", "seed", "consumed")}
             remove(root, gone[-1])
             assert_goes_on(found := read(loader), planned[at : at + 20], *gone)
             assert [read_anew(root, state=state, rank=rank, world=2) for rank in (0, 1)] == [found[::2], found[1::2]]

@@ -244,7 +244,9 @@ def test_a_run_goes_on_and_resumes_when_all_held_out_samples_are_taken_down(data
             assert train(short_job(dataset, tmp_path / "run", steps, held_out))
         assert "were taken down" in caplog.text
     assert (list_steps(tmp_path / "run", "loss"), list_steps(tmp_path / "run", "held_out")) == ([1, 2], [0])
-    with pytest.raises(UserError, match="no samples to validate on"):
+
+    # The held-out dataset is a copy, so its takedown also bars the training samples of a new run.
+    with pytest.raises(UserError, match="nothing to train on but 2 samples that another dataset has taken down"):
         train(short_job(dataset, tmp_path / "new", 1, held_out))
 
 
