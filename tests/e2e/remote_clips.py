@@ -48,7 +48,8 @@ def rows(fragment: bytes, local_of: dict[str, str]) -> list[dict[str, Any]]:
 
 def assert_same_dataset(made: dict[str, bytes], undisturbed: Path, local_of: dict[str, str]) -> None:
     """The files ``made`` from the clips behind URLs are those that were made from the local clips."""
-    made = {name: data for name, data in made.items() if not name.startswith("telemetry/")}
+    # Only a remote or large dataset caches its tables in a catalogue.
+    made = {name: data for name, data in made.items() if not name.startswith(("telemetry/", "catalogue/"))}
     assert made.keys() == tree(undisturbed).keys()
     here, there = json.loads((undisturbed / "dataset.json").read_bytes()), json.loads(made["dataset.json"])
     for name, data in made.items():

@@ -16,7 +16,7 @@ from tests.e2e.command import curate, curate_arguments, faceloom, tree
 pytestmark = pytest.mark.e2e
 
 LATENTS = ["meta.json", "latents/landmark_latents.safetensors"]
-RECORDS = {"dataset.json", "README.md", "shards/.huggingface.yaml"}  # of the whole dataset
+RECORDS = {"dataset.json", "copies.parquet", "README.md", "shards/.huggingface.yaml"}  # of the whole dataset
 
 
 def test_a_clip_that_is_added_changes_no_file_of_the_others(
