@@ -15,6 +15,7 @@ from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.sample_video import encode_sample
 from tests.demo_man import CLOSE_UP, man
+from tests.duplicates.copied_videos import tell_apart
 from tests.histories.build_state import read_verdicts
 from tests.histories.studio import Studio, film, takes_below
 
@@ -95,12 +96,26 @@ def test_a_part_of_a_file_is_not_guessed_under_another_name(studio, other):
     studio.build()
     other.put("x", 0, 1)
     other.build()
+    tell_apart(other.dataset)  # Otherwise the signatures would show which part it is.
 
     told = studio.take_down(other.out, "--person", "anna")
 
     assert "a part of x.mp4 was taken down under another name" in told
     assert "is incomplete" in told
     assert (studio.stored(), other.stored()) == (set(), {0, 1, 4, 5})
+
+
+def test_a_track_that_shows_a_removed_part_goes_under_any_name(studio, other):
+    studio.put("a", 0, 1)
+    studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2")
+    studio.build()
+    other.put("x", 0, 1)
+    other.build()
+
+    told = studio.take_down(other.out, "--person", "anna")
+
+    assert "is complete" in told
+    assert (studio.stored(), other.stored()) == (set(), {4, 5})
 
 
 def test_a_takedown_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp_path):
