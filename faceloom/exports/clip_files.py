@@ -13,7 +13,7 @@ The target's ``folders`` hold the clips' files, and its ``caches`` hold one file
 
 import re
 import shutil
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain
@@ -142,12 +142,12 @@ def remove_stale_attempt_files(out: Path, target: Target, extractions: Iterable[
 
 
 @contextmanager
-def mark_files_dirty(out: Path, target: Target) -> Iterator[None]:
+def mark_files_dirty(out: Path, target: Target, known_ids: Container[str]) -> Iterator[None]:
     """Keep the dirty marker in a remote export during the ``with`` block, in which files may disagree with their rows.
 
     A marker from an earlier run is dealt with first. After an exception, the marker stays.
     """
-    recover_dirty_files(out, target)
+    recover_dirty_files(out, target, known_ids)
     if is_remote(out):
         storage.write_atomic(out / DIRTY_MARKER, b"\n")
     yield
@@ -155,22 +155,27 @@ def mark_files_dirty(out: Path, target: Target) -> Iterator[None]:
         delete_file(out / DIRTY_MARKER)
 
 
-def recover_dirty_files(out: Path, target: Target) -> None:
+def recover_dirty_files(out: Path, target: Target, known_ids: Container[str]) -> None:
     """Make all files of a remote export agree with their rows if it has the dirty marker, and then remove the marker."""
     if is_remote(out) and read_bytes_if_exists(out / DIRTY_MARKER):
-        sync_files_with_rows(out, target)
+        sync_files_with_rows(out, target, known_ids)
         delete_file(out / DIRTY_MARKER)
 
 
 def sync_files_with_rows(
-    out: Path, target: Target, is_stray: Callable[[str], bool] = lambda _: True, changed: Set[str] | None = None
+    out: Path,
+    target: Target,
+    known_ids: Container[str],
+    is_unwanted: Callable[[str], bool] = lambda _: True,
+    changed: Set[str] | None = None,
 ) -> int:
     """Move each clip's files to where its row says that they belong, and delete those that have no place.
 
     This lists the whole export, unless it is remote and ``changed`` is passed.
 
     Args:
-        is_stray: Takes the id of a clip that is neither exported nor set aside, and returns whether to delete its files
+        known_ids: The ids that the dataset has or had. A file with another id and no row may be the user's, so it stays.
+        is_unwanted: Takes the id of a clip that is neither exported nor set aside, and returns whether to delete its files
             from the trainer's folders. It is not asked about a clip that waits to be extracted or is in ``changed``, whose
             files are always deleted.
         changed: The ids of the clips whose rows have just changed.
@@ -205,12 +210,13 @@ def sync_files_with_rows(
             else None,
         )
         for clip_id, name in exported_ids.exclude_files(files)
-        if clip_id in set_aside_ids or clip_id in obsolete_ids or is_stray(clip_id)
+        if clip_id in set_aside_ids or clip_id in obsolete_ids or (is_unwanted(clip_id) and clip_id in known_ids)
     ]
 
     # Among the set-aside files, bring back those of exported clips, and delete those that are no longer needed.
     for name, clip_id in set_aside_files.items():
-        if clip_id not in set_aside_ids or not should_keep(clip_id, name):
+        is_ours = clip_id in set_aside_ids or clip_id in exported_ids or clip_id in obsolete_ids or clip_id in known_ids
+        if is_ours and (clip_id not in set_aside_ids or not should_keep(clip_id, name)):
             moves.append(
                 (
                     f"{ASIDE}/{name}",

@@ -34,7 +34,7 @@ from faceloom.exports.tars.packer import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.retrimmed import restore_retrimmed_texts
 from faceloom.exports.updates.still_files import sync_stills
-from faceloom.exports.updates.strays import remove_strays
+from faceloom.exports.updates.strays import KnownIds, remove_strays
 from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
 from faceloom.runtime import executor
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
@@ -52,7 +52,7 @@ from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
 from faceloom.shards.contents.ledger_table import LedgerTable
-from faceloom.shards.dataset import EARLY_CLIPS_FOLDER, DatasetRecord
+from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
 from faceloom.storage.disk_space import find_full_disk
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
@@ -157,11 +157,11 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
                 if plan.record.references and not is_remote(plan.out):
                     # A clip that is extracted again may get other references, and no row would then account for the old
                     # files.
-                    self._remove_strays()
+                    remove_strays(plan.dataset, plan.out, plan.target)
 
                 # A remote export is marked while files exist that no row records, so that the run after a kill cleans
                 # them up.
-                with mark_files_dirty(plan.out, plan.target):
+                with mark_files_dirty(plan.out, plan.target, KnownIds(plan.dataset)):
                     self._place_early_clips()
                     if self.plan.remaining_blocks:
                         self._engine(resources).run()
@@ -176,7 +176,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
             # A remote export has its dirty marker instead.
             if find_full_disk(error) and not is_remote(plan.out):
                 self.watch.check()
-                self._remove_strays()
+                remove_strays(plan.dataset, plan.out, plan.target)
             raise
         finally:
             remove_unfinished(plan.out, plan.target)
@@ -191,11 +191,6 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
         update_catalogue(plan.out)
         store_record(plan.out, plan.record.as_complete())
         return True
-
-    def _remove_strays(self) -> None:
-        """Delete the files of the dataset's clips that no row accounts for. Files with other ids may be the user's."""
-        plan = self.plan
-        remove_strays(plan.dataset, DatasetRecord.load(plan.dataset), plan.out, plan.target)
 
     def _follow_dataset(self) -> bool:
         """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any block is

@@ -4,7 +4,7 @@ A *stray* is a file that does not agree with the rows in ``outcomes/``.
 """
 
 from collections.abc import Collection, Mapping
-from functools import cache
+from functools import cached_property
 from pathlib import Path
 
 from faceloom.exports.clip_files import list_files, list_possible_files, move_files, sync_files_with_rows
@@ -56,39 +56,54 @@ def forget_origins(out: Path, target: Target, clip_ids: Collection[str]) -> None
             remove_files([file])
 
 
-def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target) -> tuple[int, list[str]]:
-    """List the whole export, and make its files agree with its rows.
+class KnownIds:
+    """The ids of the samples and stills that a dataset has, or remembers removing. It reads the dataset only if asked.
 
-    Args:
-        base: The dataset's record.
+    An export deletes a file without a row only if its id is among these. Any other file may be the user's.
+
+    Attributes:
+        missed: The ids that were looked up and not found.
+    """
+
+    def __init__(self, dataset: Path) -> None:
+        self._dataset = dataset
+        self.missed: set[str] = set()
+
+    def __contains__(self, clip_id: object) -> bool:
+        assert isinstance(clip_id, str)
+        if not (self._gaps.is_removed(clip_id) or clip_id in self._sample_ids or clip_id in self._still_ids):
+            self.missed.add(clip_id)
+        return clip_id not in self.missed
+
+    @cached_property
+    def _gaps(self) -> TakedownGaps:
+        """The takedowns and repairs in the dataset's record, by which the id of a removed sample is still recognised."""
+        return TakedownGaps(DatasetRecord.load(self._dataset).removals)
+
+    @cached_property
+    def _sample_ids(self) -> ClipIds:
+        blocks = LedgerTable(self._dataset).iter_samples()
+        return ClipIds(clip_id for rows in blocks for clip_id in rows["clip_id"].to_pylist())
+
+    @cached_property
+    def _still_ids(self) -> set[str]:
+        return set(read_stills(self._dataset)["still_id"].to_pylist())
+
+
+def remove_strays(dataset: Path, out: Path, target: Target) -> tuple[int, list[str]]:
+    """List the whole export, and make its files agree with its rows.
 
     Returns:
         The number of files that were moved or deleted, and the ids of the files that the dataset neither has nor
-        remembers removing. Those may be the user's own, so they stay in the trainer's folders.
+        remembers removing. Those may be the user's own, so they stay.
     """
+    known_ids = KnownIds(dataset)
+    num_changed = sync_files_with_rows(out, target, known_ids)
     listed_still_ids = {still.still_id for still in list_stills(out)}
-    unlisted_stills = [
+    stray_stills = [
         path
         for path in find_files(out / IMAGES, "*")
-        if STILL_FILE.fullmatch(path.name) and path.stem not in listed_still_ids
+        if STILL_FILE.fullmatch(path.name) and path.stem not in listed_still_ids and path.stem in known_ids
     ]
-    dataset_still_ids = set(read_stills(dataset)["still_id"].to_pylist()) if unlisted_stills else set()
-
-    # The dataset's record lists its takedowns and repairs, by which the id of a removed sample can still be recognised.
-    takedown_gaps = TakedownGaps(base.removals)
-    unexplained_ids = set()
-
-    @cache
-    def read_stored_ids() -> ClipIds:
-        return ClipIds(
-            clip_id for rows in LedgerTable(dataset).iter_samples() for clip_id in rows["clip_id"].to_pylist()
-        )
-
-    def is_stray(clip_id: str) -> bool:
-        if not (clip_id in dataset_still_ids or takedown_gaps.is_removed(clip_id) or clip_id in read_stored_ids()):
-            unexplained_ids.add(clip_id)
-        return clip_id not in unexplained_ids
-
-    num_changed = sync_files_with_rows(out, target, is_stray)
-    remove_files(unlisted_stills := [path for path in unlisted_stills if is_stray(path.stem)])
-    return num_changed + len(unlisted_stills), sorted(unexplained_ids)
+    remove_files(stray_stills)
+    return num_changed + len(stray_stills), sorted(known_ids.missed)

@@ -59,7 +59,7 @@ from faceloom.exports.updates.prompts import roll_back_interrupted_prompts, sync
 from faceloom.exports.updates.report import ExportChanges
 from faceloom.exports.updates.retrimmed import back_up_retrimmed_texts
 from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills
-from faceloom.exports.updates.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
+from faceloom.exports.updates.strays import UNKNOWN, KnownIds, forget_origins, move_unknown_clips, remove_strays
 from faceloom.record_types import RowDict
 from faceloom.runtime import logs
 from faceloom.runtime.failures import make_write_error
@@ -128,6 +128,7 @@ class _UpdateWriter:
         self._out = out
         self._target = record.target
         self._changes = changes
+        self._known_ids = KnownIds(dataset)
         # The export stays complete only if no clip waits, and every block has a fragment. The scope "review" is exempt
         # from the latter unless blocks are stale: the dataset may have grown, while the record still names the state
         # before, for which the export is complete.
@@ -168,7 +169,7 @@ class _UpdateWriter:
         if scope != "run":  # An update comes before each run.
             self._remove_temporaries()
         if not self._before.complete:
-            recover_dirty_files(out, target)
+            recover_dirty_files(out, target, self._known_ids)
             roll_back_interrupted_prompts(out, target)
         if scope != "takedowns":  # A takedown could not finish what this update begins.
             self._store(self._stored_record.model_copy(update={"complete_before_takedown": False}))
@@ -328,12 +329,12 @@ class _UpdateWriter:
             if self._changes.erased_ids or self._changes.lost_reference_ids:
                 remove_edited_backups(out)
 
-        # In an incomplete export, nothing says whom the files without a row show, so they must go. Listing a remote
+        # In an incomplete export, files without a row may show what was taken down, so they must go. Listing a remote
         # export is slow, so it is skipped if the export has applied takedowns before and the dataset has no new
         # receipt.
         was_complete = old_record.complete and len(self._changes.blocks) == self._changes.base.manifest.blocks
         if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
-            sync_files_with_rows(out, self._target)
+            sync_files_with_rows(out, self._target, self._known_ids)
 
         if self._has_changed and (log_file := logs.default_file(out, "export")):
             for path in log_file.parent.glob(f"{log_file.name}*"):
@@ -347,9 +348,7 @@ class _UpdateWriter:
         share a file.
         """
         applied_changes = self._applied_changes
-        applied_changes.num_strays, applied_changes.unexplained = remove_strays(
-            self._dataset, self._changes.base, self._out, self._target
-        )
+        applied_changes.num_strays, applied_changes.unexplained = remove_strays(self._dataset, self._out, self._target)
         if applied_changes.num_strays:
             self._begin_change()
             remove_edited_backups(self._out)
@@ -366,7 +365,7 @@ class _UpdateWriter:
         # has dealt with that.
         if not changes.actions:
             if not self._before.complete and not is_remote(out):
-                sync_files_with_rows(out, target, changes.is_unwanted)
+                sync_files_with_rows(out, target, self._known_ids, changes.is_unwanted)
             return
 
         # Back up the edited caption files that are about to be replaced.
@@ -388,11 +387,15 @@ class _UpdateWriter:
 
         # The JSON files of bereft clips must no longer name the footage from which their references came.
         forget_origins(out, target, changes.lost_reference_ids)
-        with mark_files_dirty(out, target):
+        with mark_files_dirty(out, target, self._known_ids):
             for block, fragment in read_outcome_fragments(out, blocks):
                 store_fragment(out, block, self._change_rows(block, fragment))
             sync_files_with_rows(
-                out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased_ids
+                out,
+                target,
+                self._known_ids,
+                changes.is_unwanted,
+                set().union(*changes.actions.values()) - changes.erased_ids,
             )
 
     def _change_rows(self, block: int, fragment: pa.Table) -> pa.Table:
