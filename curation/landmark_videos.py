@@ -26,6 +26,7 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.stored import record_of
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
@@ -211,7 +212,7 @@ def _write_video(out: Path, frames: Iterable[Picture], fps: float) -> None:
     try:
         write_atomic(out, video)
     except OSError as error:
-        raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
+        raise make_write_error(out, error, "choose another --out") from None
 
 
 def _check_style(style: str) -> None:

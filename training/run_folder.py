@@ -21,6 +21,7 @@ from typing import Any
 import faceloom
 from faceloom.config import differences
 from faceloom.errors import UserError
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.side_tables.receipts import describe_latest_takedowns
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
@@ -105,7 +106,7 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
         text = json.dumps({"faceloom": faceloom.__version__, **record}, indent=2, sort_keys=True)
         write_atomic(path, text.encode())
     except OSError as error:
-        raise UserError(f"cannot write to {out}: {error.strerror}; choose another --out") from None
+        raise make_write_error(out, error, "choose another --out") from None
 
 
 def read_record(out: AnyPath) -> dict[str, Any]:

@@ -58,7 +58,7 @@ from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.side_tables.receipts import TakedownKeys
-from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
+from faceloom.storage.disk_space import find_disk_fault, make_disk_fault_error
 from faceloom.storage.overwrite_guard import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.storage.whole_files import resolve
@@ -198,8 +198,8 @@ class BuildSetup:
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), self.request.footage_names)) from None
             except OSError as error:
-                if full_disk := find_full_disk(error):
-                    raise make_full_disk_error(full_disk, self.request.out) from None
+                if fault := find_disk_fault(error):
+                    raise make_disk_fault_error(fault, self.request.out) from None
                 if error.errno not in (errno.EACCES, errno.EROFS):
                     raise
                 raise make_write_error(error.filename or self.request.out, error) from None

@@ -38,7 +38,7 @@ from faceloom.host.text_encoding import escape_unencodable_output, restart_in_ut
 from faceloom.runtime import logs
 from faceloom.runtime.jobs.termination import SIGTERM_EXIT_CODE, SigtermHandler
 from faceloom.runtime.nodes.needs import requirement_scope
-from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
+from faceloom.storage.disk_space import find_disk_fault, make_disk_fault_error
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 _SIGINT_EXIT_CODE = 128 + signal.SIGINT
@@ -189,7 +189,7 @@ def _find_command_name(arguments: Sequence[str] | None) -> str | None:
 def _run(arguments: Sequence[str] | None) -> None:
     """Run a command, and turn the errors that the user can act on into a message and an exit code.
 
-    A failed check exits with 1. Bad input, a missing library or package, a full disk, a missing temporary folder
+    A failed check exits with 1. Bad input, a missing library or package, a disk fault, a missing temporary folder
     and storage errors exit with 2. Other exceptions are raised again.
     """
     try:
@@ -204,8 +204,8 @@ def _run(arguments: Sequence[str] | None) -> None:
         _report_problem("failed", str(error))
         sys.exit(1)
     except Exception as error:
-        if full_disk := find_full_disk(error):
-            _report_problem("error", str(make_full_disk_error(full_disk)))
+        if fault := find_disk_fault(error):
+            _report_problem("error", str(make_disk_fault_error(fault)))
             sys.exit(2)
         if isinstance(error, ImportError):
             from faceloom.host.messages.defects import describe_missing_package

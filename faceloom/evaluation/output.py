@@ -15,7 +15,6 @@ import pyarrow.parquet as pq
 
 import faceloom
 from faceloom.curation.character.dlib_resnet import DLIB_FILE
-from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.measure import Measure
 from faceloom.evaluation.metrics import Metric
@@ -24,6 +23,7 @@ from faceloom.evaluation.page import PAGE_FILE, TITLE
 from faceloom.evaluation.paper_scripts.scores import counts_in_the_mean
 from faceloom.evaluation.runner import Evaluation
 from faceloom.html.page import is_page
+from faceloom.runtime.failures import make_write_error
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwrite_guard import begins_with, has_columns, refuse_foreign
 from faceloom.storage.whole_files import make_folder, write_atomic
@@ -58,7 +58,7 @@ def check_folder(folder: AnyPath) -> None:
     try:
         make_folder(folder.absolute())
     except OSError as error:
-        raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
+        raise make_write_error(folder, error, "choose another --out") from None
 
     # An existing file counts as an earlier evaluation's if it has the same columns, first bytes or page title.
     for name, is_ours in {

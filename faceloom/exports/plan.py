@@ -43,6 +43,7 @@ from faceloom.exports.updates.sync import apply_takedowns_on_refusal, sync_with_
 from faceloom.exports.updates.writer import apply_changes
 from faceloom.landmarks.control import choose_thickness
 from faceloom.lineage.outdated import find_changes, refuse_outdated
+from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.tasks import map_tasks
@@ -345,7 +346,7 @@ def _make_plan(
                 record = _create_export(dataset, out, record, num_samples)
             _set_up_export(dataset, base, out, record, choice)
         except OSError as error:
-            raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
+            raise make_write_error(out, error, "choose another --out") from None
         split_notes = split.store(dataset) if split else []
         if not is_new:
             takedown_changes = applied_changes

@@ -53,7 +53,7 @@ from faceloom.runtime.tasks import map_tasks
 from faceloom.runtime.workload import Workload
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import EARLY_CLIPS_FOLDER
-from faceloom.storage.disk_space import find_full_disk
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
@@ -174,7 +174,7 @@ class ExportRunner(SinglePoolRunner[KeptSample, Extraction]):
         except Exception as error:
             # Workers were stopped in the middle of their clips, whose files a trainer that lists the folder would find.
             # A remote export has its dirty marker instead.
-            if find_full_disk(error) and not is_remote(plan.out):
+            if find_disk_fault(error) and not is_remote(plan.out):
                 self.watch.check()
                 remove_strays(plan.dataset, plan.out, plan.target)
             raise

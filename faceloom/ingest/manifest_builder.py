@@ -33,6 +33,7 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.ingest.corpora.table import FOLDER, LIST, Dataset
 from faceloom.ingest.duplicates import Candidate, duplicates, file_size
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.archives.names import is_parquet
 from faceloom.storage.location import AnyPath, location
@@ -249,7 +250,7 @@ def _run_write(path: Path, option: str, write: Callable[[], object]) -> None:
     try:
         write()
     except OSError as error:
-        raise UserError(f"cannot write {path}: {error.strerror}; pass another file with {option}") from None
+        raise make_write_error(path, error, f"pass another file with {option}") from None
 
 
 def _copy_to_file(text_stream: IO[str], path: Path) -> None:

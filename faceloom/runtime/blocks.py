@@ -116,6 +116,8 @@ class Job[ItemT, ResultT]:
     """The GPU (or None) of each worker of the current pool that was lost on this job, whatever the cause."""
     full_disks: int = field(default=0, init=False)
     """How often the job was set aside because of a full disk."""
+    disk_faults: int = field(default=0, init=False)
+    """How often the job has met another disk fault."""
 
     @property
     def stale(self) -> bool:

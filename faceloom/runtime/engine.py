@@ -58,7 +58,7 @@ from faceloom.runtime.pools.staffing import PoolStaffing
 from faceloom.runtime.procedure import Procedure
 from faceloom.runtime.progress import OldestItem, Progress
 from faceloom.runtime.suspension import PauseTracker
-from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
+from faceloom.storage.disk_space import DISK_FULL_ERRNOS, find_disk_fault, make_disk_fault_error
 
 logger = getLogger(__name__)
 
@@ -549,18 +549,24 @@ class Engine[ItemT, ResultT]:
             error_name = type(cause).__name__
         elif has_died(error) and (getattr(error, "preempted", False) or worker.node not in executor.list_nodes()):
             error_name = "NodeLost"
-        if full_disk := find_full_disk(cause):
-            self.park(pool, worker, full_disk)
+        fault = find_disk_fault(cause)
+        if fault and fault.errno in DISK_FULL_ERRNOS:
+            self.park(pool, worker, fault)
         elif not self._requeue_if_node_at_fault(pool, worker, {error_name}):
-            self._handle_lost_worker(pool, worker, error_name, message)
+            self._handle_lost_worker(pool, worker, error_name, message, fault)
 
     def _handle_lost_worker(
-        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, message: str
+        self,
+        pool: Pool[ItemT, ResultT],
+        worker: Worker[ItemT, ResultT],
+        error: str,
+        message: str,
+        disk_fault: OSError | None = None,
     ) -> None:
         """Replace a lost worker, and retry its job, or give the job up if the item is probably to blame.
 
         Raises:
-            UserError: If GPUs keep failing on this job, or if too many items in a row have failed.
+            UserError: If disks or GPUs keep failing on this job, or if too many items in a row have failed.
         """
         job = worker.job
         pool_name = pool.spec.name
@@ -578,7 +584,7 @@ class Engine[ItemT, ResultT]:
             live_nodes = executor.list_nodes().keys() - {worker.node}
             pool.kill_idle([idle_worker for idle_worker in pool.idle if idle_worker.node not in live_nodes])
 
-        # Decide whether the GPU, the node or the item is to blame.
+        # Decide whether the GPU, the disk, the node or the item is to blame.
         is_gpu_fault = error == GpuError.__name__
         pool.suspect_gpu(worker, message, certain=is_gpu_fault)
         job.failed_on.append(worker.gpu)
@@ -589,6 +595,12 @@ class Engine[ItemT, ResultT]:
                     f"GPUs have failed {_GPU_FAULTS} times on {self.procedure.name(job.case.item)} ({message}); fix "
                     "the cause or remove that input, then run the same command again"
                 )
+        elif disk_fault:
+            # One new worker is tried first, because the old one may have leaked its open files.
+            job.disk_faults += 1
+            if job.disk_faults >= _MAX_WORKER_LOSSES:
+                executor.kill(worker.actor)
+                raise make_disk_fault_error(disk_fault, self.where)
         elif error == "NodeLost" and job.nodes < _MAX_EXCUSED_NODE_LOSSES:
             job.nodes += 1  # Beyond this limit, the item itself may be what brings nodes down.
         else:
@@ -682,8 +694,8 @@ class Engine[ItemT, ResultT]:
                 self.open[block.number] = block
                 self._complete.appendleft(block)
                 return
-            if full_disk := find_full_disk(find_cause(error)):
-                raise make_full_disk_error(full_disk, self.where) from None
+            if fault := find_disk_fault(find_cause(error)):
+                raise make_disk_fault_error(fault, self.where) from None
             if not lost_object(error):
                 raise UserError(
                     f"cannot write block {block.number} to {self.where}: {reason(error)}; "

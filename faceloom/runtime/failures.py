@@ -13,7 +13,7 @@ from typing import Any, Self
 
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, is_gpu_error
-from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
+from faceloom.storage.disk_space import find_disk_fault, make_disk_fault_error
 
 MAX_LISTED_FAILURES = 20
 
@@ -94,13 +94,13 @@ def message_of(error: Exception) -> str:
 
 
 def machine_is_at_fault(error: Exception) -> bool:
-    """Return whether the machine rather than the item is to blame for ``error``, as for a full disk, no memory or a
+    """Return whether the machine rather than the item is to blame for ``error``, as for a disk fault, no memory or a
     lost device.
 
     A worker raises such an error instead of returning a result, and the engine tries the item again.
     """
-    is_system_error = find_full_disk(error) is not None or (
-        isinstance(error, OSError) and error.errno in {errno.EIO, errno.ESTALE, errno.EMFILE}
+    is_system_error = find_disk_fault(error) is not None or (
+        isinstance(error, OSError) and error.errno in {errno.EIO, errno.ESTALE}
     )
 
     # PyTorch raises errors with these names. Comparing names avoids importing it.
@@ -111,11 +111,11 @@ def machine_is_at_fault(error: Exception) -> bool:
 def raise_if_machine_fault(error: Exception) -> None:
     """Raise ``error`` if the machine is to blame, so that the engine tries the item on another worker.
 
-    An error that merely results from a GPU error is raised as a :class:`GpuError`, and one that results from a full
-    disk as an ``OSError``, because the engine does not receive the chain of causes.
+    An error that merely results from a GPU error is raised as a :class:`GpuError`, and one that results from a disk
+    fault as an ``OSError``, because the engine does not receive the chain of causes.
     """
-    if full_disk := find_full_disk(error):
-        raise full_disk from error
+    if fault := find_disk_fault(error):
+        raise fault from error
     if is_caused_by_gpu(error) and not is_gpu_error(error):
         raise GpuError(message_of(error)) from error
     if machine_is_at_fault(error):
@@ -135,8 +135,14 @@ def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[st
         yield f"and {len(failed) - MAX_LISTED_FAILURES} more"
 
 
-def make_write_error(output: Path, error: OSError) -> UserError:
-    """Create the error that tells the user that ``output`` cannot be written."""
-    if full_disk := find_full_disk(error):
-        return make_full_disk_error(full_disk, output)
-    return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")
+def make_write_error(
+    output: Path, error: Exception, remedy: str = "fix its permissions or free some space"
+) -> UserError:
+    """Create the error that tells the user that the file or folder ``output`` cannot be written.
+
+    Args:
+        remedy: The advice if the cause is not a disk fault.
+    """
+    if fault := find_disk_fault(error):
+        return make_disk_fault_error(fault, output)
+    return UserError(f"cannot write to {output}: {getattr(error, 'strerror', None) or error}; {remedy}")

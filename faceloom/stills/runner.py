@@ -42,7 +42,7 @@ from faceloom.stills.frames import PeopleTableRow, StillCandidate, StillCandidat
 from faceloom.stills.loops import choose_loop_times, find_loops
 from faceloom.stills.source_frames import read_source_frames
 from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
-from faceloom.storage.disk_space import find_full_disk
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.transfers import current
 from faceloom.storage.whole_files import make_folder, map_blocks, read_bytes, remove_files, write_atomic
 from faceloom.weights.models import model_path
@@ -464,9 +464,9 @@ def _describe_crop(crop: list[int]) -> StillRow:
 def _make_unsuccessful_row(row: StillRow, error: Exception) -> StillRow:
     """Return a copy of a row that is marked as ``rejected`` if the error is :class:`Unfit`, and as ``failed`` otherwise.
 
-    The error of a full disk is raised instead, because it says nothing about the still.
+    A disk fault is raised instead, because it says nothing about the still.
     """
-    if find_full_disk(error):
+    if find_disk_fault(error):
         raise error
     if isinstance(error, Unfit):
         return reject_still(row, *error.args)

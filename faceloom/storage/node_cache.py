@@ -27,7 +27,7 @@ from pathlib import Path
 
 from faceloom.host import locks
 from faceloom.host.files import allocate
-from faceloom.storage.disk_space import DISK_FULL_ERRNOS, name_full_disk
+from faceloom.storage.disk_space import DISK_FULL_ERRNOS, name_disk_fault
 from faceloom.storage.download_progress import report_progress
 
 logger = logging.getLogger(__name__)
@@ -261,7 +261,7 @@ class NodeCache:
                 part_path.unlink()
                 return None
             try:
-                with name_full_disk(part_path):
+                with name_disk_fault(part_path, part_path):
                     write(part_path, descriptor)
             except BaseException:
                 part_path.unlink(missing_ok=True)

@@ -15,6 +15,7 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
+from faceloom.storage.disk_space import name_disk_fault
 
 _LOCK_SUFFIX = ".lock"
 
@@ -36,7 +37,8 @@ class Scratch:
             self._user_folder = temporary_folder(str(base))
             for lock_path in self._user_folder.glob(f"*{_LOCK_SUFFIX}"):
                 _remove_if_unused(lock_path)
-            self._lock, self.folder = self._open_locked_folder(shared_name)
+            with name_disk_fault(self._user_folder):
+                self._lock, self.folder = self._open_locked_folder(shared_name)
             self._is_shared = self.folder.name == shared_name
         except OSError as error:
             raise UserError(

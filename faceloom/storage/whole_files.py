@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from faceloom.errors import UserError
 from faceloom.host.files import FILE_BROWSER_FILES, sync_folder
 from faceloom.storage import transfers
-from faceloom.storage.disk_space import name_full_disk
+from faceloom.storage.disk_space import name_disk_fault
 from faceloom.storage.remote_files import copy_file, delete_file, list_entries
 from faceloom.storage.threads import map_ahead
 from faceloom.storage.urls import is_remote
@@ -62,15 +62,18 @@ def replacement(path: Path) -> Iterator[BinaryIO]:
     """
     temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}{TEMPORARY_SUFFIX}")
     try:
-        with name_full_disk(path), temporary_path.open("xb") as stream:
+        with name_disk_fault(path, temporary_path), temporary_path.open("xb") as stream:
             yield stream
-            stream.flush()
-            os.fsync(stream.fileno())
-        temporary_path.replace(path)
+            with name_disk_fault(path):
+                stream.flush()
+                os.fsync(stream.fileno())
+        with name_disk_fault(path):
+            temporary_path.replace(path)
+            sync_folder(path.parent)
     except BaseException:
-        temporary_path.unlink(missing_ok=True)
+        with suppress(OSError):  # A faulty disk may refuse this too, which must not hide the first error.
+            temporary_path.unlink()
         raise
-    sync_folder(path.parent)
 
 
 def read_bytes(path: Path) -> bytes:
@@ -209,8 +212,9 @@ def make_folder(folder: Path) -> None:
     if is_remote(folder) or folder.is_dir():
         return
     make_folder(folder.parent)
-    folder.mkdir(exist_ok=True)
-    sync_folder(folder.parent)
+    with name_disk_fault(folder):
+        folder.mkdir(exist_ok=True)
+        sync_folder(folder.parent)
 
 
 def move_folder(folder: Path, target: Path) -> None:
@@ -297,7 +301,7 @@ def _write_remote(path: Path, data: bytes | Callable[[BinaryIO], object]) -> Non
         return
     local_copy = transfers.current().scratch.file(path.suffix)
     try:
-        with name_full_disk(local_copy), local_copy.open("xb") as stream:
+        with name_disk_fault(local_copy, local_copy), local_copy.open("xb") as stream:
             data(stream)
         transfers.upload(local_copy, path)
     finally:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from faceloom.runtime import executor
 from faceloom.runtime.engine import Engine
@@ -24,6 +25,7 @@ from faceloom.runtime.scheduler.scheduler import BlockScheduler
 from faceloom.storage.download_progress import REPORT_BYTES, record_received
 from faceloom.storage.location import location
 from faceloom.storage.outage import OutageError
+from faceloom.storage.whole_files import replacement
 
 
 def count_free() -> int:
@@ -35,7 +37,8 @@ def count_free() -> int:
 class Item:
     """``orders`` by stage: die, die once, no memory once, fail, bad file, late, hang, hang once, on three nodes, wear,
     lost once, outage once; with "second 1", of a part. A path is a file to read;
-    "copy URL" needs room for that file, and "no room for FILE" and "no room once" meet a full disk."""
+    "copy URL" needs room for that file, and "no room for FILE" and "no room once" meet a full disk; "EROFS" and "EMFILE
+    once" raise that error, "EIO reading" fails to read a source, and "EIO writing" to write a result."""
 
     name: str
     orders: dict[str, str] = field(default_factory=dict)
@@ -91,6 +94,10 @@ class Worker:
             raise MemoryError
         if order and (order.startswith("no room for ") or (order == "no room once" and not again)):
             raise RuntimeError("cannot encode") from OSError(errno.EDQUOT, "over quota", order.rpartition(" ")[2])
+        if order == "EROFS" or (order == "EMFILE once" and not again):
+            raise OSError(getattr(errno, order.split()[0]), "refused", "the folder/a.mp4")
+        if order in ("EIO reading", "EIO writing"):
+            self._meet_io_error(is_writing=order == "EIO writing")
         if order and order.startswith("copy "):
             self._copy(order.removeprefix("copy "))
         if order == "lost once" and not again:
@@ -116,6 +123,12 @@ class Worker:
         if order and order.startswith("/") and not Path(order).exists():
             made = Result(item, "NotAFileError", history, part)
         return made, [*(payload or []), made.name]
+
+    def _meet_io_error(self, is_writing: bool) -> None:
+        error = OSError(errno.EIO, "Input/output error")
+        with patch("os.fsync", side_effect=error if is_writing else None), replacement(self._notes / "a.mp4"):
+            if not is_writing:
+                raise error
 
     def _copy(self, url: str) -> None:
         if location(url).stat().st_size > count_free():

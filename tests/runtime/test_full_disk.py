@@ -1,18 +1,22 @@
-"""A full disk on one machine ends the run, and is never blamed on an item."""
+"""A full or faulty disk on one machine ends the run, and is never blamed on an item."""
 
 import errno
+import resource
 import zipfile
 from pathlib import Path
+from unittest.mock import Mock
 
+import numpy as np
 import pytest
 
 from faceloom import cli
 from faceloom.errors import UserError
 from faceloom.runtime import engine
-from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.failures import Failure, Loss, make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.nodes import full_disk
 from faceloom.runtime.nodes.check import ScratchSpace
+from faceloom.storage.whole_files import replacement, write_atomic
 from tests.runtime.chain import Chain, Item, run
 
 
@@ -56,9 +60,64 @@ def test_an_item_waits_for_other_workers_to_delete_their_copies(chain, monkeypat
 
 
 @pytest.mark.parametrize(
+    ("order", "message"),
+    [
+        ("EROFS", "cannot write to the folder: Read-only file system; mount it for writing"),
+        ("EIO writing", "cannot write to {}: Input/output error; check that disk"),
+    ],
+)
+def test_another_disk_fault_ends_the_run_after_a_second_try(chain, tmp_path, order, message):
+    with pytest.raises(UserError, match=f"{message.format(tmp_path)}.*same command again"):
+        run(chain, [Item("a", {"work": order})])
+    assert (len(set(chain.processes("work", "a"))), chain.told, [*tmp_path.glob("*.mp4*")]) == (2, [], [])
+
+
+def test_an_unreadable_source_fails_alone_and_a_worker_without_free_descriptors_is_replaced(chain):
+    run(chain, [Item("a", {"work": "EIO reading"}), Item("b", {"work": "EMFILE once"})])
+    assert dict(chain.told) == {"a": "failed: 2 OSError in work", "b": "made"}
+
+
+def write_and_fail(path, error):
+    """Return the failure of an item whose worker meets ``error`` while it writes a file."""
+    try:
+        with replacement(path):
+            raise error
+    except OSError as caught:
+        return Failure.of(caught, "cut", of_item=True)
+
+
+def test_a_denied_permission_is_a_disk_fault_only_for_a_write(tmp_path, monkeypatch):
+    denied = PermissionError(errno.EACCES, "Permission denied")
+    assert write_and_fail(tmp_path / "a.mp4", denied).error == "PermissionError"
+    monkeypatch.setattr(Path, "open", Mock(side_effect=denied))
+    with pytest.raises(PermissionError, match=f"{tmp_path}/a.mp4"):
+        write_and_fail(tmp_path / "a.mp4", denied)
+
+
+def test_a_write_that_numpy_reports_without_a_code_is_recognised(tmp_path):
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (10_000, limits[1]))
+    try:
+        with pytest.raises(OSError, match=r"File too large|requested") as raised:
+            write_atomic(tmp_path / "a.npy", lambda stream: np.save(stream, np.zeros(100_000)))
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    message = str(make_write_error(tmp_path / "a.npy", raised.value, "choose another --out"))
+    assert message.startswith(f"cannot write to {tmp_path}: File too large; allow larger files")
+    assert not [*tmp_path.iterdir()]
+
+
+def test_too_many_open_files_name_the_limit(tmp_path):
+    error = make_write_error(tmp_path, OSError(errno.EMFILE, "Too many open files", "a.mp4"))
+    assert str(error).startswith("cannot open a.mp4: Too many open files; raise the limit with `ulimit -n`")
+
+
+@pytest.mark.parametrize(
     "error",
     [
         OSError(errno.EDQUOT, "Disk quota exceeded"),
+        OSError(errno.EROFS, "Read-only file system"),
+        OSError(errno.EMFILE, "Too many open files"),
         RuntimeError("unable to write to file </torch_1>: No space left on device (28)"),
         ValueError("Error while serializing: I/O error: No space left on device (os error 28)"),
     ],
@@ -66,7 +125,7 @@ def test_an_item_waits_for_other_workers_to_delete_their_copies(chain, monkeypat
 def test_a_full_disk_is_no_failure_however_it_is_wrapped(error):
     wrapper = UserError("the layer has failed")
     wrapper.__context__ = error
-    with pytest.raises(OSError, match=r"No space left|quota"):
+    with pytest.raises(OSError, match=r"No space left|quota|Read-only|open files"):
         Failure.of(wrapper, "layer", of_item=True)
 
 

@@ -24,10 +24,9 @@ from faceloom.animation.batch.results import Outcome, is_result_valid, read_resu
 from faceloom.animation.batch.worker import AnimateWorker
 from faceloom.animation.checkpoint import checkpoint_digest, find_checkpoint
 from faceloom.animation.out_of_memory import OutOfMemoryError
-from faceloom.errors import UserError
 from faceloom.evaluation.held_out.folder import is_sample_file
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.failures import Failure, Loss, make_write_error
 from faceloom.runtime.nodes.placement import apply_placement
 from faceloom.runtime.pools.workers import pool_size, refuse_unreserved_gpu
 from faceloom.runtime.progress import Progress
@@ -90,7 +89,7 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     try:
         make_folder(folder)
     except OSError as error:
-        raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
+        raise make_write_error(folder, error, "choose another --out") from None
 
     config = _restore_keep_look(config, folder)
     output_settings = _collect_output_settings(checkpoint, config)

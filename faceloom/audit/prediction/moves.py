@@ -16,7 +16,7 @@ import pyarrow as pa
 from faceloom.audit.what_if import WhatIf, WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, list_rules
-from faceloom.errors import UserError
+from faceloom.runtime.failures import make_write_error
 from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
 from faceloom.storage.whole_files import write_atomic
 from faceloom.text.cells import guarded
@@ -106,7 +106,7 @@ def write_moves_csv(moves: Iterable[Move], out: Path) -> int:
     try:
         write_atomic(out.absolute(), write)
     except OSError as error:
-        raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
+        raise make_write_error(out, error, "choose another --out") from None
     return num_moves
 
 

@@ -17,9 +17,9 @@ from faceloom.audit.prediction.query import ReselectionQuery
 from faceloom.audit.prediction.records import PredictedSample
 from faceloom.curation.accounting.words import describe_sample_change
 from faceloom.curation.config import CurationConfig
-from faceloom.errors import UserError
 from faceloom.host.messages.numbers import format_footage
 from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.contents.lookup import find_source_rows
 from faceloom.shards.format.source_identity import SourceNames, format_video_time
 from faceloom.storage.overwrite_guard import begins_with, refuse_foreign
@@ -151,7 +151,7 @@ def report_selection(
 
             result = reselect_dataset(dataset, [ReselectionQuery(config)], max_footage_s, record_samples)
     except OSError as error:
-        raise UserError(f"cannot write --samples {out}: {error.strerror}; choose another file") from None
+        raise make_write_error(out, error, "pass another file with --samples") from None
     source_rows = find_source_rows(dataset, {sample.source_key for sample in first_changes})
     return SelectionReport(result, first_changes, SourceNames.from_rows(source_rows))
 

@@ -52,6 +52,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.record_types import Row
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.format.ledger_columns import to_display_rules
@@ -199,7 +200,7 @@ def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bo
             )
             yield path
     except OSError as error:
-        raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None
+        raise make_write_error(out, error, "choose another folder with --out") from None
 
 
 def _read_sample_people(dataset: Path, sample_ids: set[str]) -> dict[str, dict[str, Any]]:

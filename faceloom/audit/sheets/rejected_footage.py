@@ -63,12 +63,12 @@ from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, find_rule
 from faceloom.curation.stored_settings import recorded_config
-from faceloom.errors import UserError
 from faceloom.host.machine import cores
 from faceloom.host.stderr import silence_stderr
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, Face, landmarker_file
 from faceloom.record_types import Row
+from faceloom.runtime.failures import make_write_error
 from faceloom.runtime.subprocesses import map_in_subprocesses
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import DatasetRecord
@@ -199,7 +199,7 @@ def write_sheets(
                 )
                 yield path
     except OSError as error:
-        raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None
+        raise make_write_error(out, error, "choose another folder with --out") from None
 
 
 def draw_rejected(row: Mapping[str, Any], seen: SheetImages, config: CurationConfig | None = None) -> Picture:

@@ -31,6 +31,7 @@ from faceloom.landmarks.mediapipe.block_means import block_means
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 from faceloom.landmarks.retargeting.travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.smoothing import smooth
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.format.build_folder import EXPORT_RECORD_NAME
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.overwrite_guard import refuse_foreign
@@ -114,7 +115,7 @@ def retarget_for_export(
             write_control(stream, "control", points_px, size, target.fps, record.line_thickness)
             write_atomic(portrait_out, _encode_portrait_png(portrait_image))
     except OSError as error:
-        raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
+        raise make_write_error(out, error, "choose another --out") from None
     report(f"{out}: {pluralize(len(frame_indices), 'frame')} at {target.fps} fps, width {size[0]}, height {size[1]}")
     report(f"{portrait_out}: the portrait, cropped to match")
 

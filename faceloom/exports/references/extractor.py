@@ -48,6 +48,7 @@ from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import EYES_OPEN_KEY, decode_field
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude, prevent_clipping
 from faceloom.video.audio.voice_reader import read_voice_audio
@@ -266,10 +267,11 @@ class ReferenceExtractor:
 def _is_machine_fault(error: Exception) -> bool:
     """Return whether this machine, and not the candidate, is to blame for an error.
 
-    I/O errors and stale file handles are blamed on the candidate, because the failing disk need not be the one with the
-    clip's own source.
+    I/O errors and stale file handles of a read are blamed on the candidate, because the failing disk need not be the one
+    with the clip's own source.
     """
-    return machine_is_at_fault(error) and getattr(error, "errno", None) not in (errno.EIO, errno.ESTALE)
+    is_bad_read = getattr(error, "errno", None) in (errno.EIO, errno.ESTALE) and not find_disk_fault(error)
+    return machine_is_at_fault(error) and not is_bad_read
 
 
 def _choose_good_frame(

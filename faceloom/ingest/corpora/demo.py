@@ -16,8 +16,8 @@ from faceloom.curation.landmark_videos import render_sample, retarget
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.notes import why_not_kept
-from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.failures import make_write_error
 from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import AnyPath, location
@@ -104,9 +104,7 @@ def write_demo_videos(folder: AnyPath) -> list[Clip]:
             if not path.is_file() or path.read_bytes() != video:
                 write_atomic(path, video)
     except OSError as error:
-        raise UserError(
-            f"cannot write the demo's videos to {folder}: {error.strerror}; choose another --root"
-        ) from None
+        raise make_write_error(folder, error, "choose another --root") from None
 
     licences = {name: row.licence for name, row in models.files().items()}
     video_licences = {

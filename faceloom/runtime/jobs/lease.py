@@ -47,7 +47,7 @@ from faceloom.runtime.jobs.lease_file import (
     token_of,
     write,
 )
-from faceloom.storage.disk_space import find_full_disk, make_full_disk_error
+from faceloom.storage.disk_space import find_disk_fault, make_disk_fault_error
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.runs import LeaseClaim, find_driver
@@ -136,8 +136,8 @@ class Lease:
         except UserError:
             raise
         except Exception as error:  # every fsspec backend has exceptions of its own
-            if full_disk := find_full_disk(error):
-                raise make_full_disk_error(full_disk, None if is_remote(self.path) else self.path.parent) from None
+            if fault := find_disk_fault(error):
+                raise make_disk_fault_error(fault, None if is_remote(self.path) else self.path.parent) from None
             explanation = f"{error}; free some space or fix the permissions"
             if is_remote(self.path):
                 explanation = f"{reason(error)}; {remedy(error)}"

@@ -19,7 +19,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter, ValidationError
 
 from faceloom.host import locks, processes
-from faceloom.storage.disk_space import name_full_disk
+from faceloom.storage.disk_space import name_disk_fault
 from faceloom.storage.storage_errors import may_be_outage
 from faceloom.storage.urls import is_remote
 
@@ -260,7 +260,7 @@ def create(path: Path, holder: Holder) -> None:
         return
     temporary = _get_temporary_path(path, holder)
     try:
-        with name_full_disk(path):
+        with name_disk_fault(path):
             temporary.write_bytes(_serialise_holder(holder))
         try:
             os.link(temporary, path)  # A link is complete from the start, and never replaces another file.

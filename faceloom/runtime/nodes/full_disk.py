@@ -21,7 +21,7 @@ from faceloom.runtime.nodes.check import MIN_SCRATCH_BYTES, PathSnapshot, Scratc
 from faceloom.runtime.nodes.needs import NodeRequirement
 from faceloom.runtime.nodes.placement import list_checked_nodes
 from faceloom.runtime.nodes.roster import Resources, bar_node, can_host_worker, is_checking_nodes, list_barred_nodes
-from faceloom.storage.disk_space import find_scratch_root, is_in_output, make_full_disk_error
+from faceloom.storage.disk_space import find_scratch_root, is_in_output, make_disk_fault_error
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import location
 from faceloom.storage.storage_errors import scrubbed
@@ -49,7 +49,7 @@ class FullDiskEvent(NamedTuple):
         node: The id of the worker's node.
         needs: The resources that the worker reserves, which determine the other nodes that could take the item.
         files: The item's files.
-        error: The error, from :func:`find_full_disk`.
+        error: The error, from :func:`find_disk_fault`.
         times: How often the item has met a full disk.
         waited_s: How long ago it happened.
     """
@@ -88,7 +88,7 @@ class FullDiskJudge:
     def _rule_on(self, event: FullDiskEvent) -> FullDiskRuling:
         """Decide whether one item is retried or waits, and bar its node if that is at fault."""
         if is_in_output(event.error, self._output):
-            raise make_full_disk_error(event.error, self._output) from event.error
+            raise make_disk_fault_error(event.error, self._output) from event.error
         if event.times >= _MAX_TRIES:
             raise self._make_error(event) from event.error
 
@@ -140,7 +140,7 @@ class FullDiskJudge:
                 f"; if no node has enough space for {self._describe_files(event.files)}, remove that video from the "
                 "footage, or set storage.source_mib below its size, so that only it fails"
             )
-        return make_full_disk_error(event.error, self._output, advice)
+        return make_disk_fault_error(event.error, self._output, advice)
 
     def _describe_files(self, files: Sequence[str]) -> str:
         """Return the names of an item's files, with the size of their downloads if that is known."""
