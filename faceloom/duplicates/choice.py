@@ -55,8 +55,7 @@ def iter_copy_rows(
     number_by_track_id = {track.track_id: number for number, track in tracks.items()}
     alignments_by_track = list_alignments(signatures, alignments, tracks)
     chooser = _CopyChooser(signatures, tracks)
-    # A takedown follows the footage numbers, so they rest only on what the search has found, and not on a brief match
-    # at a seam.
+    # The footage numbers rest only on what the search has found, and not on a brief match at a seam.
     footage = {
         member.track_id: group_index
         for group_index, members in enumerate(_group_connected_tracks(alignments_by_track, alignments, tracks))

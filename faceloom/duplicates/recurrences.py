@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 import scipy
 from numpy.lib.stride_tricks import sliding_window_view
 
-from faceloom.array_types import Floats32, Ints
+from faceloom.array_types import Flags, Floats32, Ints
 from faceloom.duplicates.copies import MAX_DIFFERING_BITS, MOTION_NOISE, unpack_hash_bits
 from faceloom.duplicates.tracks import SignatureTrack, factorize_sources, join_signatures, parse_tracks
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, Signatures
@@ -108,6 +108,20 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
             )
             row["better_samples"] = list(dict.fromkeys(kept_samples))
     return all_rows
+
+
+def find_repeats_of(signatures: Signatures, is_query: Flags) -> Flags:
+    """Return a mask of the tracks that show a moment of one of the tracks in the mask ``is_query``, including these.
+
+    Args:
+        signatures: Tracks of one source, in any order.
+    """
+    origins = np.arange(len(signatures.faces))
+    track_of_look = np.arange(len(is_query)).repeat(np.diff(signatures.starts))
+    for later, earlier in _match_passages(signatures, track_of_look, origins.copy()):
+        origins[later : later + _PASSAGE_LOOKS] = origins[earlier : earlier + _PASSAGE_LOOKS]
+    shows_query = np.isin(origins, origins[is_query[track_of_look]])
+    return np.bincount(track_of_look[shows_query], minlength=len(is_query)) > 0
 
 
 def _iter_source_rows(tracks: pa.Table) -> Iterator[Ints]:

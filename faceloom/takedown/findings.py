@@ -226,3 +226,5 @@ class Findings:
     """
     keys_without_checksums: frozenset[str] = frozenset()
     """Those of ``keys`` that stand for videos whose checksums are unknown."""
+    requested_keys: frozenset[str] | None = None
+    """The value of ``Receipt.requested_keys``."""

@@ -16,7 +16,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless
 from faceloom.duplicates.groups import get_entry_ids
 from faceloom.shards.side_tables.migrations import look_up_stored_checksums
-from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, make_content_keys
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, key_of, make_content_keys
 from faceloom.shards.side_tables.sources import hash_sources, read_sources
 from faceloom.takedown.rows import expand_to_same_value, mask_among, mask_equal, qualify_names
 from faceloom.takedown.search.other_builds import PERSON_MARK, split_by_tables
@@ -26,6 +26,31 @@ from faceloom.takedown.survey import TakedownSurvey
 def is_early_receipt(receipt: Receipt) -> bool:
     """Return whether a receipt comes from a release that recorded neither what was left to do nor any content keys."""
     return receipt.complete is None
+
+
+def list_requested_keys(receipt: Receipt, removed_rows: pa.Table) -> Collection[str]:
+    """Return the keys of the footage that a takedown was asked to remove, as opposed to its copies.
+
+    If the receipt does not store them, the requested videos are told by the fact that a takedown closes the source of
+    each copy, but not a source that was named.
+
+    Args:
+        removed_rows: Ledger rows that match the keys of this or another receipt.
+    """
+    if receipt.requested_keys is not None:
+        return receipt.requested_keys
+    keys = TakedownKeys(frozenset(key for key in receipt.keys if key.startswith(("source:", "closed:", "person:"))))
+    sources = qualify_names(removed_rows, "source_key").unique()
+    named_sources = sources.filter(keys.among("source", sources) & ~keys.among("closed", sources))
+    person_keys = {key for key in keys.keys if key.startswith("person:")}
+    return person_keys | {key_of("source", source) for source in named_sources.to_pylist()}
+
+
+def join_requested_keys(keys: frozenset[str], earlier_receipts: Sequence[Receipt]) -> frozenset[str] | None:
+    """Add the requested keys of the receipts that a takedown repeats to its own. Return None if a receipt has none."""
+    if any(receipt.requested_keys is None for receipt in earlier_receipts):
+        return None
+    return keys.union(*(receipt.requested_keys or () for receipt in earlier_receipts))
 
 
 def add_recovered_content_keys(

@@ -26,14 +26,15 @@ from faceloom.shards.decisions.trims import find_retrimmed_sample_ids
 from faceloom.shards.format.tracks import get_track_ids, is_span_covered
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.receipts import COLUMNS, SPARED, Receipt, TakedownKeys, key_of, read_receipts
-from faceloom.shards.side_tables.worse_copies import read_copies
+from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
+from faceloom.storage.whole_files import block_numbers
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock, find_analysed_videos, group_clip_ids_by_block
 from faceloom.takedown.erasure.decisions import find_remaining_decisions
 from faceloom.takedown.erasure.face_tracks import group_face_tracks_by_video
 from faceloom.takedown.erasure.layer_blocks import find_stray_blocks
 from faceloom.takedown.findings import DatasetFindings, Findings, Request
 from faceloom.takedown.ledger import read_ledger
-from faceloom.takedown.migrations import add_recovered_content_keys
+from faceloom.takedown.migrations import add_recovered_content_keys, join_requested_keys
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.copies import FoundCopies, compare_datasets
 from faceloom.takedown.search.doubts import IN_CROP_REASON, DoubtfulTrack, find_doubtful_tracks
@@ -54,7 +55,7 @@ from faceloom.takedown.search.leftovers import (
     read_leftover_face_tracks,
 )
 from faceloom.takedown.search.namesakes import refuse_ambiguous_people, refuse_namesakes
-from faceloom.takedown.search.other_builds import SURE_MATCH, TRACK_MARK, CrossBuildMatcher, split_by_tables
+from faceloom.takedown.search.other_builds import COPY_MARK, SURE_MATCH, TRACK_MARK, CrossBuildMatcher, split_by_tables
 from faceloom.takedown.search.people_shown import TrackSummary, list_source_tracks
 from faceloom.takedown.search.recognition import (
     RecognisedFaceTracks,
@@ -66,6 +67,7 @@ from faceloom.takedown.search.recognition import (
     to_stored_face_tracks,
 )
 from faceloom.takedown.search.selection import TakedownSelection
+from faceloom.takedown.search.untracked import find_untracked_spans
 from faceloom.takedown.search.videos import VideoIdentities
 from faceloom.takedown.search.voices import find_face_tracks_with_voice
 from faceloom.takedown.survey import TakedownSurvey
@@ -107,7 +109,8 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     original_indices = [
         index for index, root in enumerate(roots) if root not in derived and not records[index].repacked
     ]
-    taken_before = _join_repeated_keys(request, same_request_receipts, receipts_by_dataset, original_indices)
+    applied_receipts = _select_applied_receipts(request, same_request_receipts, receipts_by_dataset, original_indices)
+    taken_before = _join_keys(applied_receipts)
     if not request:
         taken_before = add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
 
@@ -115,7 +118,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     refuse_ambiguous_people(ledger, roots, request.persons)
     named_indices = [index for index, root in enumerate(roots) if root not in derived]
     videos = VideoIdentities(surveys, ledger, receipts_by_dataset, named_indices, is_repeat=not request)
-    selection = TakedownSelection(ledger, taken_before, videos)
+    selection = TakedownSelection(ledger, taken_before, videos, applied_receipts)
 
     # ``in_work`` returns the record of an unfinished run that is adding videos, if there is one.
     finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
@@ -148,12 +151,13 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     refuse_namesakes(
         ledger, selection.reasons, {index: roots[index] for index in named_indices if not videos.originals[index]}
     )
-    people = _choose_tracks_in_other_builds(roots, people, selection, "track", matcher, videos)
+    people = _choose_tracks_in_other_builds(roots, people, selection, "track", TRACK_MARK, matcher, videos)
     copies = _choose_copies(selection, surveys, ledger, people)
-    people = _choose_tracks_in_other_builds(roots, people, selection, "copy", matcher, videos)
+    people = _choose_tracks_in_other_builds(roots, people, selection, "copy", COPY_MARK, matcher, videos)
     for dataset_index, found in enumerate(copies):
         entries = {face_track.clip_id for face_track in found.unsampled}
         selection.add_unsampled_copies(dataset_index, entries, found.whole_entries)
+    selection.add_marked_duplicates()
     selection.add_replaced()
 
     # A source whose block was emptied has no ledger row, and is known only by its face tracks.
@@ -221,6 +225,12 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.reason == IN_CROP_REASON
     }
 
+    # An untracked face of a named video is a gap in the search, unless no sample stays that could be a copy of it.
+    has_remaining_samples = any(mask_kept(rows).any() for rows in remaining_by_dataset)
+    untracked_by_dataset = find_untracked_spans(
+        surveys, ledger, (selection.reasons == "source") & has_remaining_samples
+    )
+
     # Describe what each dataset loses.
     # The cache has room for this takedown's keys, and for these together with one dataset's earlier keys.
     get_affected_rows = lru_cache(2)(selection.get_affected_source_rows)
@@ -267,10 +277,16 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         )
 
         # Collect the footage that could not be searched, now or by the takedowns that this one continues.
+        uncompared_rows = copies[dataset_index].uncompared
         gaps = tuple(find_alias_gaps(remaining_rows, TakedownKeys(keys), taken_down))
-        gaps += tuple(find_untracked_gaps(copies[dataset_index].untracked))
+        gaps += tuple(find_untracked_gaps(untracked_by_dataset[dataset_index]))
         if dataset_index in original_indices and not videos.originals[dataset_index] and len(remaining_rows):
-            gaps += tuple(find_late_gaps(root, TakedownKeys(dataset_earlier_keys), taken_before, present_keys))
+            late_gaps = tuple(find_late_gaps(TakedownKeys(dataset_earlier_keys), taken_before, present_keys))
+            # A dataset without signatures could not have been compared earlier either, and gets the same note as then.
+            if late_gaps and not block_numbers(root / SIGNATURE_FOLDER):
+                uncompared_rows = remaining_rows
+            else:
+                gaps += late_gaps
         if (request.persons or people[dataset_index].face_tracks_to_remove) and any(map(has_face_embeddings, records)):
             gaps += tuple(
                 find_search_gaps(
@@ -291,14 +307,17 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             analysed=analysed,
             face_tracks=face_tracks,
             doubts=doubts,
-            uncompared=list_uncompared_sources(copies[dataset_index].uncompared),
+            uncompared=list_uncompared_sources(uncompared_rows),
             reviewed=reviewed,
             survey=survey,
             keys=dataset_keys,
             stray_blocks=find_stray_blocks(survey, dataset_removed_rows),
         )
         findings_by_dataset.append(dataset_findings.with_gaps(gaps))
-    return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts, keys_without_checksums)
+    requested_keys = join_requested_keys(selection.collect_requested_keys(request), applied_receipts)
+    return Findings(
+        request, tuple(findings_by_dataset), keys, same_request_receipts, keys_without_checksums, requested_keys
+    )
 
 
 def _find_repeated_receipts(
@@ -321,13 +340,13 @@ def _find_repeated_receipts(
     )
 
 
-def _join_repeated_keys(
+def _select_applied_receipts(
     request: Request,
     repeated_receipts: Sequence[Receipt],
     receipts_by_dataset: Sequence[Sequence[Receipt]],
     original_indices: Sequence[int],
-) -> TakedownKeys:
-    """Return the keys of the receipts that a request repeats.
+) -> Sequence[Receipt]:
+    """Return those of the repeated receipts whose keys are applied to all datasets.
 
     If there are original datasets, only their receipts count, unless the request is empty. The reason is that a
     repack's receipt can be too wide. If the repack had only the removed person's samples of a source, its receipt bars
@@ -339,7 +358,7 @@ def _join_repeated_keys(
     original_receipts = [
         receipt for index in original_indices for receipt in receipts_by_dataset[index] if receipt in repeated_receipts
     ]
-    return _join_keys(original_receipts if request and original_indices else repeated_receipts)
+    return original_receipts if request and original_indices else repeated_receipts
 
 
 def _join_keys(receipts: Sequence[Receipt]) -> TakedownKeys:
@@ -400,12 +419,11 @@ def _choose_copies(
         What the comparison has found in each dataset, including the copies that have no samples.
     """
     selection.add_duplicates()
-    copies = compare_datasets(surveys, ledger, selection.reasons, [recognised.matching for recognised in people])
+    face_tracks = [recognised.matching for recognised in people]
+    copies = compare_datasets(surveys, ledger, selection.is_requested, selection.is_requested_whole, face_tracks)
     for dataset_index, found in enumerate(copies):
         if len(found.tracks):
             selection.add_found_tracks(dataset_index, found.tracks, "copy")
-    for dataset_index, survey in enumerate(surveys):
-        selection.add_same_footage(dataset_index, read_copies(survey.root))
     return copies
 
 
@@ -414,6 +432,7 @@ def _choose_tracks_in_other_builds(
     people: Sequence[RecognisedFaceTracks],
     selection: TakedownSelection,
     why: str,
+    mark_kind: str,
     matcher: CrossBuildMatcher,
     videos: VideoIdentities,
 ) -> list[RecognisedFaceTracks]:
@@ -421,12 +440,13 @@ def _choose_tracks_in_other_builds(
 
     Args:
         people: The recognised face tracks of each dataset.
+        mark_kind: The kind of mark that these tracks leave.
 
     Returns:
         The recognised face tracks of each dataset, with the tracks that match less surely added as doubtful.
     """
     chosen_tracks = [selection.list_tracks(dataset_index, why) for dataset_index in range(len(roots))]
-    if not any(map(len, chosen_tracks)) and not matcher.needs_search(TRACK_MARK):
+    if not any(map(len, chosen_tracks)) and not matcher.needs_search(mark_kind):
         return list(people)
 
     # ``recognised.people`` holds all face tracks of a dataset, but is empty if there was no person to search for.
@@ -443,7 +463,7 @@ def _choose_tracks_in_other_builds(
 
     # A face track's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
     grades = split_by_tables(
-        tables, matcher.mark_and_match(TRACK_MARK, distinguish_face_track_names(tables, videos), is_chosen)
+        tables, matcher.mark_and_match(mark_kind, distinguish_face_track_names(tables, videos), is_chosen)
     )
     updated_people = []
     for dataset_index, (recognised, table, dataset_grades) in enumerate(zip(people, tables, grades, strict=True)):

@@ -127,6 +127,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             files=(),
             keys=tuple(sorted(keys)),
             keys_without_checksums=tuple(sorted(keys_without_checksums)),
+            requested_keys=None if findings.requested_keys is None else tuple(sorted(findings.requested_keys)),
             links=dataset_findings.links,
             decisions=dataset_findings.decisions,
             removed_decisions=() if dataset_findings.reviewed is None else dataset_findings.reviewed.removed,

@@ -130,6 +130,10 @@ class Receipt(SealedRecord):
     Each known checksum gives a ``size`` key. If the receipt has no such key, readers assume that no video's checksum is
     known, so this list can stay empty.
     """
+    requested_keys: tuple[str, ...] | None = Field(None, exclude_if=lambda keys: keys is None)
+    """The keys that tell the requested footage from the copies that were removed with it, or None if that was not
+    recorded. They keep nothing out. A repeated takedown searches only for copies of this footage.
+    """
 
     @property
     def name(self) -> str:

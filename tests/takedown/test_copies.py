@@ -9,12 +9,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.managing.repack import repack, rewrite
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.query.where import select_ids
-from faceloom.shards.side_tables.receipts import read_takedown_keys
+from faceloom.shards.side_tables.receipts import read_receipts, read_takedown_keys
 from faceloom.shards.side_tables.signatures import Signature, SignedFaceTrack, read_block, write_signatures
 from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.shards.verify import verify
@@ -36,6 +37,10 @@ LATER = video("later.mp4", of=Signature(TALK.faces, clip(RANDOM, 40).motion))
 def rejected(of):
     rows, signature = of
     return [replace(decided(sharpness=0.0), clip=rows[0].clip)], signature
+
+
+def excerpt(signature, start_s, stop_s):
+    return Signature(signature.faces[6 * start_s : 6 * stop_s], signature.motion[6 * start_s : 6 * stop_s])
 
 
 def build(root, *videos, unsampled=(), keep="best"):
@@ -147,7 +152,7 @@ def test_a_named_video_that_was_never_tracked_must_be_checked_by_hand(tmp_path, 
     command = ("takedown", root, "--source", "proxy.mp4")
 
     code, told, _ = run(*command)
-    assert (code, "duplicates of proxy.mp4 were not searched for" in told) == (1, True)
+    assert (code, "duplicates of proxy.mp4 (0:00.0 to 0:12.0) were not searched for" in told) == (1, True)
     assert [run(*command, *more)[0] for more in ((), ("--checked",), ())] == [1, 0, 0]
     assert sources(root) == ["camera.mp4"]
 
@@ -161,6 +166,10 @@ def test_a_takedown_says_what_it_could_not_compare(tmp_path, run):
     assert [found["uncompared"] for found in json.loads(run(*command, "--json")[1])] == [["proxy.mp4"], ["later.mp4"]]
     assert "not compared, for lack of a fingerprint: proxy.mp4" in run(*command)[1]
 
+    # The same holds for a dataset that gets the takedown later.
+    take([first], Request(sources=("camera.mp4",)))
+    assert "not compared, for lack of a fingerprint: later.mp4" in run("takedown", first, second)[1]
+
 
 @pytest.mark.parametrize("repeats", [False, True])
 def test_a_rejected_video_does_not_link_its_excerpts(tmp_path, repeats):
@@ -173,6 +182,138 @@ def test_a_rejected_video_does_not_link_its_excerpts(tmp_path, repeats):
     take([root], Request(sources=("a.mp4",)))
 
     assert (sources(root), is_barred(root, "full.mp4")) == (["b.mp4"], True)
+
+
+LONG, FIRST, SECOND = video("long.mp4", (0, 40), (1, 26)), video("a.mp4", (0, 10)), video("b.mp4", (25, 35), (26,))
+
+
+@pytest.mark.parametrize("keep", ["best", "all"])
+@pytest.mark.parametrize(("named", "left"), [("a.mp4", ["b.mp4", "other.mp4"]), ("long.mp4", ["other.mp4"])])
+def test_a_kept_video_does_not_link_its_excerpts(tmp_path, keep, named, left):
+    root = build(tmp_path / "set", LONG, FIRST, SECOND, OTHER, keep=keep)
+    take([root], Request(sources=(named,)))
+    assert sources(root) == left
+    assert verify(root) == []
+
+
+@pytest.mark.parametrize("long", [LONG, rejected(LONG)], ids=["kept", "rejected"])
+@pytest.mark.parametrize("named", [("--source", "a.mp4"), ("--track", FIRST[0][0].track), ("--source", "long.mp4")])
+@pytest.mark.parametrize("repeats_request", [False, True])
+def test_a_repeated_takedown_looks_only_for_what_was_requested(tmp_path, run, long, named, repeats_request):
+    root = build(tmp_path / "jan", long, FIRST, SECOND, OTHER)
+    backup = shutil.copytree(root, tmp_path / "backup")
+    later = build(tmp_path / "feb", video("a2.mp4", (1, 9), (2,)), video("b2.mp4", (26, 34), (27,)), LATER)
+    assert run("takedown", root, *named)[0] == 0
+
+    assert run("takedown", root, backup, later, *(named if repeats_request else ()))[0] == 0
+
+    stays = "long.mp4" not in named
+    assert sources(root) == sources(backup) == ["b.mp4"] * stays + ["other.mp4"]
+    assert sources(later) == ["b2.mp4"] * stays + ["later.mp4"]
+
+
+def test_a_receipt_that_does_not_say_what_was_requested_links_no_excerpts(tmp_path):
+    root = build(tmp_path / "jan", LONG, FIRST, OTHER)
+    backup = shutil.copytree(root, tmp_path / "backup")
+    later = build(tmp_path / "feb", video("a2.mp4", (1, 9), (2,)), SECOND)
+    take([root], Request(sources=("a.mp4",)))
+    (receipt,) = read_receipts(root)
+    receipt.model_copy(update={"requested_keys": None}).write(root / "takedowns" / receipt.name)
+
+    take([root, backup, later], Request())
+
+    assert (sources(backup), sources(later)) == (["other.mp4"], ["b.mp4"])
+
+
+def test_a_repeated_takedown_of_a_licence_spares_the_copies(tmp_path):
+    root = build(tmp_path / "jan", video("camera.mp4", licence="NC"), PROXY, keep="all")
+    backup = shutil.copytree(root, tmp_path / "backup")
+    take([root], Request(licences=("NC",)))
+    take([root, backup], Request())
+    assert sources(root) == sources(backup) == ["proxy.mp4"]
+
+
+@pytest.mark.parametrize(("shows", "left"), [((0, 10), []), ((25, 35), ["worst.mp4"])])
+def test_a_copy_of_a_copy_goes_if_it_shows_the_requested_moments(tmp_path, shows, left):
+    def degrade(signature, first_bit):
+        return Signature(signature.faces ^ np.uint64(0b11111 << first_bit), signature.motion)
+
+    worse = degrade(TALK, 32)
+    worst = video("worst.mp4", shows, shows[:1])[0], excerpt(degrade(worse, 40), *shows)
+    videos = [(FIRST[0], excerpt(TALK, 0, 10)), (LONG[0], worse), worst]
+    alone = build(tmp_path / "alone", videos[0], videos[2])
+    root = build(tmp_path / "set", *videos)
+
+    for each in (alone, root):
+        take([each], Request(sources=("a.mp4",)))
+
+    assert (sources(alone), sources(root)) == (["worst.mp4"], left)
+
+
+def test_a_track_takes_its_replays_along_but_not_those_of_its_copies(tmp_path):
+    passages = [(0, 10), (25, 35), (0, 40)]
+    shots = [
+        (video("show.mp4", shows, shows[:1], at_s=50 * number)[0], excerpt(TALK, *shows))
+        for number, shows in enumerate(passages)
+    ]
+    first, second, _ = (rows[0].track for rows, _ in shots)
+    root = build(tmp_path / "set", *shots)
+    assert len(read_copies(root)["footage"].unique()) == 1
+
+    take([root], Request(tracks=(first,)))
+
+    assert pq.read_table(root / "ledger")["clip_id"].to_pylist() == [second]
+
+
+def test_the_files_with_the_bytes_of_a_copy_go_with_it(tmp_path):
+    rows, _ = rejected(video("again.mp4"))
+    root = build(
+        tmp_path / "set",
+        CAMERA,
+        PROXY,
+        ([replace(rows[0], clip=replace(rows[0].clip, duplicate_of="proxy.mp4"))], TALK),
+        OTHER,
+    )
+    write_signatures(root, 2, [])
+    take([root], Request(sources=("camera.mp4",)))
+    assert pq.read_table(root / "ledger")["source_key"].to_pylist() == ["other.mp4"]
+
+
+def followed_by(rule, seconds, face=FACE):
+    """``CAMERA``, with another shot from 20 s on that was rejected."""
+    ((row,), signature) = CAMERA
+    stretch = Stretch(1 if face else None, 20, 20 + seconds, "rejected", rule, face=face)
+    return [replace(row, stretches=[*row.stretches, stretch])], signature
+
+
+@pytest.mark.parametrize(("rule", "face"), [("upscale", FACE), ("crowd", None), ("damaged", None)])
+def test_a_named_video_that_was_tracked_in_part_must_be_checked_by_hand(tmp_path, run, rule, face):
+    root = build(tmp_path / "set", followed_by(rule, 12, face), OTHER)
+    command = ("takedown", root, "--source", "camera.mp4")
+
+    code, told, _ = run(*command)
+    assert (code, "duplicates of camera.mp4 (0:20.0 to 0:32.0) were not searched for" in told) == (1, True)
+    assert [run(*command, *more)[0] for more in ((), ("--checked",), ())] == [1, 0, 0]
+    assert sources(root) == ["other.mp4"]
+
+
+def test_a_segment_without_a_fingerprint_must_be_checked_by_hand(tmp_path, run):
+    root = build(tmp_path / "set", rejected(video("camera.mp4", (12, 24), (13,), at_s=12)), CAMERA, OTHER)
+    write_signatures(root, 0, [])
+    code, told, _ = run("takedown", root, "--source", "camera.mp4")
+    assert (code, "camera.mp4 (0:12.0 to 0:24.0)" in told) == (1, True)
+
+
+@pytest.mark.parametrize("case", ["no face", "brief", "tracked", "tracked elsewhere", "not named"])
+def test_a_rejected_shot_needs_no_check_if_no_copy_of_it_is_missed(tmp_path, run, case):
+    camera = (
+        followed_by("no_face", 12, None) if case == "no face" else followed_by("yaw", 1.5 if case == "brief" else 12)
+    )
+    face = [clip(np.random.default_rng(3), 12)]
+    roots = [build(tmp_path / "jan", camera, OTHER, LATER, unsampled=face if case == "tracked" else ())]
+    if case == "tracked elsewhere":
+        roots.append(build(tmp_path / "feb", camera, unsampled=face))
+    assert run("takedown", *roots, "--source", "later.mp4" if case == "not named" else "camera.mp4")[0] == 0
 
 
 @pytest.mark.parametrize("request_", [(), ("--source", "camera.mp4")])

@@ -2,7 +2,7 @@
 
 Start with ``selection.py``, which chooses the ledger rows and computes the receipt's keys. ``recognition.py`` finds a
 person's face tracks, and ``other_builds.py`` finds them in other builds. ``copies.py`` compares the footage of all
-datasets. ``doubts.py``, ``voices.py`` and ``gaps.py`` report what may be left.
+datasets. ``doubts.py``, ``voices.py``, ``untracked.py`` and ``gaps.py`` report what may be left.
 
 Several datasets are searched at once, so their ledgers are concatenated (see ``read_ledger`` in ``takedown/rows.py``).
 The column ``root`` holds the index of each row's dataset. The column ``dataset`` is something else: it names the corpus

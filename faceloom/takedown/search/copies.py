@@ -1,8 +1,11 @@
 """Find the copies of removed footage, by comparing its signatures with all others in the datasets of a takedown.
 
-The *queries* are the signatures of what is removed. The others are read in batches, so the comparison takes linear time
-and little memory. An *unsampled* track is a face that was tracked, but gave no sample. It belongs to the ledger row of
-its manifest entry.
+A *copy* shows a moment of the requested footage. Sharing other moments with a copy is not enough: two excerpts of a long
+video are copies of that video, but not of each other.
+
+The *queries* are the signatures of the requested footage. The others are read in batches, so the comparison takes linear
+time and little memory. An *unsampled* track is a face that was tracked, but gave no sample. It belongs to the ledger row
+of its manifest entry.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -11,7 +14,6 @@ from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -19,15 +21,17 @@ from faceloom.array_types import Flags, Ints
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.codes import factorize
 from faceloom.arrow.id_index import IdIndex
-from faceloom.duplicates.copies import find_alignments, to_array
+from faceloom.duplicates.copies import find_alignments
 from faceloom.duplicates.groups import get_entry_ids
+from faceloom.duplicates.recurrences import find_repeats_of
 from faceloom.duplicates.tracks import TRACKS_TABLE, join_signatures, list_versions
 from faceloom.shards.catalogue.parallel_map import map_small_files
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.format.source_identity import identify_sources
 from faceloom.shards.format.tracks import get_track_ids, is_span_covered
 from faceloom.shards.side_tables.people import make_face_track_keys
-from faceloom.shards.side_tables.signatures import ID_SEPARATOR, SIGNATURE_FOLDER, read_block, strip_places
+from faceloom.shards.side_tables.signatures import ID_SEPARATOR, MOTIONS, SIGNATURE_FOLDER, read_block, strip_places
+from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.storage.whole_files import block_numbers
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack, group_face_tracks_by_video
 from faceloom.takedown.rows import expand_to_same_value, join_columns, mask_among, mask_kept
@@ -35,8 +39,6 @@ from faceloom.takedown.survey import TakedownSurvey
 
 _BATCH_LOOKS = 1 << 20
 """The number of looks that are compared with the queries at once, unless the queries have more."""
-_WHOLE_ENTRY_REASONS = ("source", "person", "may show the person", "same person")
-"""The reasons for which an entry is removed with everybody in it, and not for one of its tracks."""
 _STORED_SCHEMA = pa.schema({"track_id": pa.string(), "faces": pa.large_binary(), "motion": pa.large_binary()})
 _SCHEMA = pa.schema([*_STORED_SCHEMA, ("looks", pa.int64()), ("row", pa.int64()), ("is_unsampled", pa.bool_())])
 """A signature, with the index of a ledger row of its track or, if it is unsampled, of its entry."""
@@ -50,71 +52,72 @@ class FoundCopies:
         tracks: The ids of the copies that have samples.
         unsampled: The other copies.
         whole_entries: The ids of the entries without samples in which every tracked face is a copy.
-        untracked: The ledger rows of the named videos that have neither a signature nor a sample in any dataset.
-        uncompared: The other ledger rows of samples and entries without a signature.
+        uncompared: The ledger rows of samples and entries without a signature.
     """
 
     tracks: pa.ChunkedArray
     unsampled: Sequence[StoredFaceTrack]
     whole_entries: Collection[str]
-    untracked: pa.Table
     uncompared: pa.Table
 
 
 def compare_datasets(
     surveys: Sequence[TakedownSurvey],
     ledger: pa.Table,
-    reasons: npt.NDArray[np.object_],
+    is_requested: Flags,
+    is_whole: Flags,
     face_tracks: Sequence[Sequence[StoredFaceTrack]],
 ) -> list[FoundCopies]:
-    """Find the copies of the chosen footage in each dataset, except of what is chosen for its licence.
+    """Find the copies of the requested footage in each dataset.
 
     Args:
         ledger: The rows of all datasets.
-        reasons: The reason for removing each row, or an empty string if the row stays.
+        is_requested: A mask of the rows whose tracks are requested.
+        is_whole: A mask of the rows whose entries are requested with everybody in them.
         face_tracks: For each dataset, the face tracks in which a requested person was recognised.
 
     Raises:
         UserError: If a file of signatures cannot be read.
     """
-    is_chosen = (reasons != "") & (reasons != "licence")
     has_sample = mask_kept(ledger)
-    if not is_chosen.any() and not any(face_tracks):
+    if not is_requested.any() and not any(face_tracks):
         no_rows = ledger.slice(0, 0)
-        return [FoundCopies(no_rows["clip_id"], (), (), no_rows, no_rows)] * len(surveys)
+        return [FoundCopies(no_rows["clip_id"], (), (), no_rows)] * len(surveys)
 
     # Removing the only sampled track of an entry removes the entry, but nobody has asked for the other faces in it.
-    is_whole = np.isin(reasons, _WHOLE_ENTRY_REASONS) | (is_chosen & ~has_sample)
+    is_whole = is_whole | (is_requested & ~has_sample)
     datasets = [_DatasetSignatures(survey, ledger, index) for index, survey in enumerate(surveys)]
-    queries = pa.concat_tables(
-        dataset.read_queries(is_chosen, is_whole, own_face_tracks)
+    requested = pa.concat_tables(
+        dataset.read_queries(is_requested, is_whole, own_face_tracks)
         for dataset, own_face_tracks in zip(datasets, face_tracks, strict=True)
     )
 
     # Compare the queries with everything. Another build of the same video has the same source number, and is skipped.
+    # A copy of a copy may differ too much from the requested footage, so the shared moments of each new copy are the
+    # queries of another round.
     sources = factorize(identify_sources(ledger))
-    num_signatures = np.zeros(len(ledger), int)
-    matches = [_SCHEMA.empty_table()]
-    all_signatures = (table for dataset in datasets for table in dataset.iter_signatures())
-    for batch in _iter_batches(all_signatures, max(_BATCH_LOOKS, pc.sum(queries["looks"], min_count=0).as_py())):
-        np.add.at(num_signatures, batch["row"].to_numpy(), 1)
-        matches.append(_find_matches(queries, batch, sources))
-    copies = pa.concat_tables(matches)
-    copy_rows = copies["row"].to_numpy()
-    is_all_copies = (
-        ~has_sample & (num_signatures > 0) & (np.bincount(copy_rows, minlength=len(ledger)) == num_signatures)
-    )
+    copies = _SCHEMA.empty_table()
+    queries = requested
+    while True:
+        known_ids = _identify_signatures(pa.concat_tables([requested, copies]))
+        num_signatures = np.zeros(len(ledger), int)
+        matches = [_SCHEMA.empty_table()]
+        all_signatures = (table for dataset in datasets for table in dataset.iter_signatures())
+        for batch in _iter_batches(all_signatures, max(_BATCH_LOOKS, pc.sum(queries["looks"], min_count=0).as_py())):
+            np.add.at(num_signatures, batch["row"].to_numpy(), 1)
+            candidates = batch.filter(~mask_among(_identify_signatures(batch), known_ids))
+            matches.append(_find_matches(queries, candidates, sources))
+        queries = pa.concat_tables(matches)
+        if not len(queries):
+            break
+        copies = pa.concat_tables([copies, queries])
 
-    # A video counts as tracked if any dataset has tracked it, under any name.
+    copies = pa.concat_tables([copies, *(dataset.find_repeats(requested, sources) for dataset in datasets)])
+    copies = copies.take(np.unique(factorize(_identify_signatures(copies)), return_index=True)[1])
     is_signed = num_signatures > 0
-    is_tracked = np.isin(sources, sources[is_signed | has_sample])
-    is_tracked |= expand_to_same_value(ledger["file_checksum"], is_tracked)
-    is_untracked = (reasons == "source") & ~is_tracked & (has_sample & ~is_chosen).any()
-    is_current = ~ledger["replaced"].to_numpy()
-    return [
-        dataset.summarise(copies, is_all_copies, is_untracked, is_signed, is_current & ~is_untracked)
-        for dataset in datasets
-    ]
+    num_copies = np.bincount(copies["row"].to_numpy(), minlength=len(ledger))
+    is_all_copies = ~has_sample & is_signed & (num_copies == num_signatures)
+    return [dataset.summarise(copies, is_all_copies, is_signed) for dataset in datasets]
 
 
 class _DatasetSignatures:
@@ -129,12 +132,12 @@ class _DatasetSignatures:
         self._blocks = set(block_numbers(survey.root / SIGNATURE_FOLDER))
 
     def read_queries(self, is_chosen: Flags, is_whole: Flags, face_tracks: Sequence[StoredFaceTrack]) -> pa.Table:
-        """Return the signatures of what is removed.
+        """Return the signatures of the requested footage.
 
         Args:
-            is_chosen: A mask of the ledger rows whose tracks are removed.
-            is_whole: A mask of the rows of the entries that are removed with their unsampled tracks.
-            face_tracks: Further face tracks that are removed.
+            is_chosen: A mask of the ledger rows whose tracks are requested.
+            is_whole: A mask of the rows of the entries that are requested with their unsampled tracks.
+            face_tracks: Further face tracks that are requested.
         """
         face_track_blocks = {face_track.part for face_track in face_tracks if not face_track.track}
         spans = group_face_tracks_by_video(face_tracks)
@@ -169,17 +172,42 @@ class _DatasetSignatures:
         other_blocks = sorted(blocks - self._trusted_blocks)
         yield from map(self._add_rows, map_small_files(survey.root, partial(read_block, survey.root), other_blocks))
 
-    def summarise(
-        self, copies: pa.Table, is_all_copies: Flags, is_untracked: Flags, is_signed: Flags, is_reported: Flags
-    ) -> FoundCopies:
+    def find_repeats(self, queries: pa.Table, sources: Ints) -> pa.Table:
+        """Return the signatures of the other tracks that repeat a query within its own video, as a teaser does.
+
+        Args:
+            sources: The source number of each ledger row.
+        """
+        queries = queries.filter(self._is_own[queries["row"].to_numpy()])
+        repeats = [_SCHEMA.empty_table()]
+        if not len(queries) or not len(stored := read_copies(self._survey.root)):
+            return repeats[0]
+
+        # The search within a video takes quadratic time, so it is limited to the tracks that the build has connected.
+        is_queried = pc.is_in(stored["track"], queries["track_id"])
+        connected = stored.filter(pc.is_in(stored["footage"], stored["footage"].filter(is_queried)))
+        connected = connected.filter(pc.is_in(connected["source_key"], stored["source_key"].filter(is_queried)))
+        if mask_among(connected["track"], queries["track_id"]).all():
+            return repeats[0]
+        blocks = None if self._survey.has_copied_signatures else set(connected["part"].to_pylist())
+        is_connected = pc.field("track_id").isin(connected["track"].unique())
+        tracks = pa.concat_tables([*repeats, *(table.filter(is_connected) for table in self.iter_signatures(blocks))])
+
+        track_sources = sources[tracks["row"].to_numpy()]
+        for source in np.intersect1d(track_sources, sources[queries["row"].to_numpy()]):
+            own_tracks = tracks.filter(track_sources == source)
+            is_query = mask_among(own_tracks["track_id"], queries["track_id"])
+            if not is_query.all():
+                repeats.append(own_tracks.filter(find_repeats_of(join_signatures(own_tracks), is_query) & ~is_query))
+        return pa.concat_tables(repeats)
+
+    def summarise(self, copies: pa.Table, is_all_copies: Flags, is_signed: Flags) -> FoundCopies:
         """Return this dataset's part of the result. The masks are over the rows of all datasets.
 
         Args:
             copies: The signatures of all datasets that match a query.
             is_all_copies: The entries without samples whose signatures all match.
-            is_untracked: The rows of the named videos that have no signature.
             is_signed: The rows to which a signature belongs, which include one row of each track that has one.
-            is_reported: The rows that count as uncompared if they have no signature.
         """
         ledger = self._ledger
         copies = copies.filter(self._is_own[copies["row"].to_numpy()])
@@ -195,8 +223,7 @@ class _DatasetSignatures:
             copies["track_id"].filter(pc.invert(copies["is_unsampled"])),
             self._read_face_tracks(unsampled),
             ledger["clip_id"].filter(is_all_copies & self._is_own).to_pylist(),
-            ledger.filter(is_untracked & self._is_own),
-            ledger.filter(is_reported & ~is_compared & self._is_own),
+            ledger.filter(~ledger["replaced"].to_numpy() & ~is_compared & self._is_own),
         )
 
     @cached_property
@@ -256,17 +283,30 @@ def _iter_batches(tables: Iterable[pa.Table], min_looks: int) -> Iterator[pa.Tab
     yield pa.concat_tables(batch)
 
 
+def _identify_signatures(signatures: pa.Table) -> pa.ChunkedArray:
+    """Return a string for each row of :data:`_SCHEMA` that tells it apart from those of all datasets."""
+    return join_columns(signatures, "row", "track_id")
+
+
 def _find_matches(queries: pa.Table, candidates: pa.Table, sources: Ints) -> pa.Table:
-    """Return the candidates that show the footage of a query, and are no query themselves.
+    """Return each candidate that shows footage of a query, with only the looks that they share, once for each such query.
 
     Args:
         sources: The source number of each ledger row. Signatures of the same source are not compared.
     """
-    query_ids, candidate_ids = (join_columns(table, "row", "track_id") for table in (queries, candidates))
-    candidates = candidates.filter(pc.invert(pc.is_in(candidate_ids, query_ids)))
     if not len(queries) or not len(candidates):
         return _SCHEMA.empty_table()
-    tracks = pa.concat_tables([queries, candidates])
+    tracks = pa.concat_tables([queries, candidates]).combine_chunks()
     is_query = np.arange(len(tracks)) < len(queries)
     alignments = find_alignments(join_signatures(tracks), sources[tracks["row"].to_numpy()], is_query)
-    return tracks.take(np.unique(to_array(alignments)[:, 1]))
+
+    # One match may join many queries, as when several datasets have the same footage.
+    num_looks = tracks["looks"].to_numpy().tolist()
+    spans = {(b, max(0, offset), min(num_looks[b], num_looks[a] + offset)) for a, b, _, offset in alignments}
+    matches = []
+    for track, start, stop in sorted(spans):
+        (match,) = tracks.slice(track, 1).to_pylist()
+        faces = match["faces"][8 * start : 8 * stop]
+        motion = match["motion"][MOTIONS * start : MOTIONS * stop]
+        matches.append(match | {"faces": faces, "motion": motion, "looks": stop - start})
+    return pa.Table.from_pylist(matches, _SCHEMA)

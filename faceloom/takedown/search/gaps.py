@@ -1,12 +1,13 @@
 """Report the footage that a takedown could not search, in which what it removes may stay or come back.
 
 A person is found by the embeddings of face tracks, so footage without embeddings is a gap in the search. Copies are
-found by their signatures, so a named video without one is a gap too. The receipt
-stores keys for the gaps, so that later takedowns report them again.
+found by their signatures, so an untracked face in a named video is a gap too. The receipt stores keys for the gaps, so
+that later takedowns report them again.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 
 import pyarrow as pa
@@ -14,24 +15,24 @@ import pyarrow.compute as pc
 
 from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
+from faceloom.shards.format.source_identity import format_video_time
+from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
-from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.side_tables.sources import read_sources
-from faceloom.storage.whole_files import block_numbers
 from faceloom.takedown.rows import mask_among, mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.contents import find_aliased_rows
+from faceloom.takedown.search.untracked import RULES_WITHOUT_FACES, FootageSpan
 
 _MAX_NAMED_SOURCES = 10
 """The number of sources that a warning lists by name."""
+_MAX_NAMED_SPANS = 3
+"""The number of time spans that a warning lists for one source."""
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
-_RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
-"""If an entry was rejected by one of these rules and has no face track, there is nobody to find in it."""
 _UNCOMPARED = "uncompared"
 """The kind of key that remembers a removed video whose copies could not be searched for."""
 _UNCOMPARED_WARNING = (
-    "duplicates of {} were not searched for, because it has no fingerprint of a tracked face; look for them yourself, "
-    "and take them down with --source"
+    "duplicates of {} were not searched for, because a face that was not tracked has no fingerprint; look for them "
+    "yourself, and take them down with --source"
 )
 _LOOK_ADVICE = "look for the person with `faceloom people`"
 
@@ -98,7 +99,7 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
     )
     is_seen = pc.or_(
         pc.is_in(get_entry_ids(rejected_rows), people["clip_id"]),
-        pc.is_in(rejected_rows["rule"], pa.array(_RULES_WITHOUT_FACES)),
+        pc.is_in(rejected_rows["rule"], pa.array(RULES_WITHOUT_FACES)),
     )
     if len(unseen_rows := rejected_rows.filter(~is_seen.to_numpy() | mask_equal(rejected_rows["rule"], "damaged"))):
         warning = "the person was not searched for in the footage of {} that was rejected before any face was compared"
@@ -130,16 +131,40 @@ def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: TakedownKeys)
         yield SearchGap(_UNCOMPARED_WARNING.format("a video that was taken down"), keys)
 
 
-def find_untracked_gaps(rows: pa.Table) -> Iterator[SearchGap]:
-    """Yield one gap for the ledger rows of the named videos without any signature, unless they show no face."""
-    if len(rows := rows.filter(~mask_among(rows["rule"], pa.array(_RULES_WITHOUT_FACES)))):
-        yield _make_gap(_UNCOMPARED_WARNING, rows, _UNCOMPARED)
+def find_untracked_gaps(spans: Sequence[FootageSpan]) -> Iterator[SearchGap]:
+    """Yield one gap for the untracked spans of the named videos, if there are any."""
+    spans_by_source: dict[str, list[FootageSpan]] = {}
+    for span in spans:
+        spans_by_source.setdefault(span.source_key, []).append(span)
+    if spans:
+        places = [f"{source}{_describe_times(own_spans)}" for source, own_spans in spans_by_source.items()]
+        keys = frozenset(key_of(_UNCOMPARED, f"{span.dataset}/{span.source_key}") for span in spans)
+        yield SearchGap(_UNCOMPARED_WARNING.format(_list_sources(places)), keys, tuple(spans_by_source))
+
+
+def _describe_times(spans: Sequence[FootageSpan]) -> str:
+    """Return the times of one source's spans in parentheses, or an empty string if they are the whole video."""
+    merged: list[list[float]] = []
+    for t0_s, t1_s in sorted((span.t0_s, span.t1_s) for span in spans):
+        if merged and t0_s <= merged[-1][1]:
+            merged[-1][1] = max(merged[-1][1], t1_s)
+        else:
+            merged.append([t0_s, t1_s])
+    if merged == [[0, inf]]:
+        return ""
+    times = [
+        f"{format_video_time(t0_s)} to {'the end' if t1_s == inf else format_video_time(t1_s)}"
+        for t0_s, t1_s in merged[:_MAX_NAMED_SPANS]
+    ]
+    if later := merged[_MAX_NAMED_SPANS:]:
+        times.append(f"and {pluralize(len(later), 'later span')}")
+    return f" ({', '.join(times)})"
 
 
 def find_late_gaps(
-    root: Path, own_keys: TakedownKeys, earlier_keys: TakedownKeys, present_keys: frozenset[str]
+    own_keys: TakedownKeys, earlier_keys: TakedownKeys, present_keys: frozenset[str]
 ) -> Iterator[SearchGap]:
-    """Yield one gap if the dataset ``root`` gets an earlier takedown whose signatures are gone, so that its own cannot be
+    """Yield one gap if a dataset gets an earlier takedown whose signatures are gone, so that its own cannot be
     compared with them.
 
     There is no gap if one of the datasets still has the removed videos, as a backup does. Nor is there one after the
@@ -152,7 +177,7 @@ def find_late_gaps(
     """
     lacking_keys = own_keys.find_lacking(earlier_keys.keys)
     footage_keys = _select_keys(lacking_keys, "source", "clip", "track", "lane", "closed")
-    if not footage_keys or not block_numbers(root / SIGNATURE_FOLDER):
+    if not footage_keys:
         return
 
     # A video without a checksum is known by its path, if at all. A further track of a video gives no new key of the video.
@@ -174,7 +199,7 @@ def _select_keys(keys: frozenset[str], *kinds: str) -> frozenset[str]:
 
 def list_uncompared_sources(rows: pa.Table) -> tuple[str, ...]:
     """Return the source keys of some ledger rows without a signature, apart from the rows that show no face."""
-    rows = rows.filter(~mask_among(rows["rule"], pa.array(_RULES_WITHOUT_FACES)))
+    rows = rows.filter(~mask_among(rows["rule"], pa.array(RULES_WITHOUT_FACES)))
     return tuple(rows["source_key"].unique().to_pylist())
 
 

@@ -38,7 +38,9 @@ PERSON_MARK = "person-at"
 DOUBT_MARK = "doubt-at"
 """The kind of mark that a face track leaves if it may show the removed person."""
 TRACK_MARK = "track-at"
-"""The kind of mark that a track leaves if it is removed by its id or as a copy."""
+"""The kind of mark that a track leaves if it is removed by its id."""
+COPY_MARK = "copy-at"
+"""The kind of mark that a track leaves if it is removed as a copy."""
 PARTIAL_MATCH = 1
 """The grade of a face track that may show a marked face."""
 LIKELY_MATCH = 2
@@ -83,12 +85,12 @@ class CrossBuildMatcher:
         self._is_repack = [bool(survey.record.repacked) for survey in surveys]
         # The doubt marks of an unrelated takedown do not count as searched, because they were about somebody else.
         self._searched_marks = [
-            _list_marks(dataset_receipts, PERSON_MARK, TRACK_MARK)
+            _list_marks(dataset_receipts, PERSON_MARK, TRACK_MARK, COPY_MARK)
             | _list_marks((receipt for receipt in dataset_receipts if receipt in earlier_receipts), DOUBT_MARK)
             for dataset_receipts in receipts
         ]
         """For each dataset, the marks that came from it or for which it has already been searched."""
-        self.keys = _list_marks(earlier_receipts, PERSON_MARK, DOUBT_MARK, TRACK_MARK)
+        self.keys = _list_marks(earlier_receipts, PERSON_MARK, DOUBT_MARK, TRACK_MARK, COPY_MARK)
         """All marks so far, which are stored as keys in the receipts."""
 
     def needs_search(self, kind: str) -> bool:

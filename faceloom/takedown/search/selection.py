@@ -12,6 +12,9 @@ licence.
 The reasons for removing a row are ``taken down`` (by an earlier takedown), ``source``, ``person``, ``licence`` and
 ``track`` (named in the request), ``may show the person``, ``recognised`` (by the face), ``same person`` (in the group
 of a named sample or video), ``copy`` and ``replaced``. The reason decides which keys the row gives.
+
+A row is *requested* if it is the footage that the user has asked to remove, and not merely a copy or an earlier version
+of it. Only the copies of requested rows are searched for.
 """
 
 from collections.abc import Collection, Sequence
@@ -30,10 +33,10 @@ from faceloom.ingest.joins.resolve import resolve_exact_video_name
 from faceloom.people.ids import is_person_id
 from faceloom.shards.format.source_identity import format_sources, match_source_name
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import TakedownKeys, file_key, hash_person_name, key_of
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, file_key, hash_person_name, key_of
 from faceloom.takedown.erasure.face_tracks import StoredFaceTrack
 from faceloom.takedown.findings import Request
-from faceloom.takedown.migrations import add_stored_checksums
+from faceloom.takedown.migrations import add_stored_checksums, list_requested_keys
 from faceloom.takedown.rows import (
     join_columns,
     mask_among,
@@ -53,6 +56,10 @@ _RECOGNISED = "recognised"
 """The reason for removing a row that belongs to a face track of the requested person."""
 _REPLACED = "replaced"
 """The reason for removing a replaced row of a source that loses something else."""
+_WHOLE_ENTRY_REASONS = ("source", "person", "may show the person", "same person")
+"""The reasons for which an entry is requested with everybody in it."""
+_TRACK_REASONS = ("track", _RECOGNISED)
+"""The reasons for which a single track is requested."""
 
 
 class TakedownSelection:
@@ -65,12 +72,17 @@ class TakedownSelection:
         taken_before: The keys of earlier takedowns. The rows that match them are chosen from the start, with the reason
             ``taken down``.
         videos: Tells apart the videos that have the same name in different datasets.
+        earlier_receipts: The receipts that hold these keys, and say which of the rows were requested.
 
     Attributes:
         reasons: The reason for removing each row, or an empty string if the row stays.
+        is_requested: A mask of the requested rows, except those that are requested only for their licence.
+        is_requested_whole: A mask of those of them whose entries are requested with everybody in them.
     """
 
-    def __init__(self, ledger: pa.Table, taken_before: TakedownKeys, videos: VideoIdentities) -> None:
+    def __init__(
+        self, ledger: pa.Table, taken_before: TakedownKeys, videos: VideoIdentities, earlier_receipts: Sequence[Receipt]
+    ) -> None:
         self._ledger = ledger
         self._videos = videos
         self._video_ids = videos.add_video_numbers(qualify_names(ledger, "source_key"), ledger)
@@ -86,6 +98,16 @@ class TakedownSelection:
                 own_keys = TakedownKeys(taken_before.keys - spared_keys)
                 self._was_taken_down[in_dataset] = find_taken_down(ledger.filter(in_dataset), own_keys)
         self.reasons[self._was_taken_down] = "taken down"
+        self.is_requested = np.zeros(len(ledger), bool)
+        self.is_requested_whole = np.zeros(len(ledger), bool)
+        if self._was_taken_down.any():
+            removed_rows = ledger.filter(self._was_taken_down)
+            requested_keys = TakedownKeys(
+                frozenset(key for receipt in earlier_receipts for key in list_requested_keys(receipt, removed_rows))
+            )
+            entry_keys = TakedownKeys(frozenset(key for key in requested_keys.keys if not key.startswith("track:")))
+            self.is_requested[self._was_taken_down] = find_taken_down(removed_rows, requested_keys)
+            self.is_requested_whole[self._was_taken_down] = entry_keys.rows(removed_rows)
         self._loses_face_track = np.zeros(len(ledger), bool)
         """Marks the own row of each entry that loses a face track, whether or not the row itself is removed."""
         self._source_names = SourceNameResolver(ledger)
@@ -265,16 +287,18 @@ class TakedownSelection:
     def add_duplicates(self) -> None:
         """Choose the files that have the same bytes as a source of which nothing stays.
 
-        A row that names a person is spared, as that may be somebody else, unless curation has marked it as a duplicate.
+        A row that names a person is spared, as that may be somebody else.
         """
         is_unnamed = pc.is_null(
             pc.coalesce(qualify_names(self._ledger, "person_id"), self._ledger["may_show"])
         ).to_numpy()
-        is_duplicate = pc.is_valid(qualify_names(self._ledger, "duplicate_of")).to_numpy()
         self._choose_rows(find_same_content(self._ledger, self._mask_removed_files()) & is_unnamed, "copy")
-        self._choose_rows(
-            self._expand_to_same_bytes(self._mask_removed_sources()) & (is_unnamed | is_duplicate), "copy"
-        )
+        self._choose_rows(self._expand_to_same_bytes(self._mask_removed_sources()) & is_unnamed, "copy")
+
+    def add_marked_duplicates(self) -> None:
+        """Choose the rows that curation has skipped as a duplicate of a source of which nothing stays."""
+        is_duplicate = pc.is_valid(qualify_names(self._ledger, "duplicate_of")).to_numpy()
+        self._choose_rows(self._expand_to_same_bytes(self._mask_removed_sources()) & is_duplicate, "copy")
 
     def add_unsampled_copies(self, root: int, entries: Collection[str], whole_entries: Collection[str]) -> None:
         """Record that some entries of the dataset with the index ``root`` have a copy among their unsampled tracks.
@@ -296,25 +320,6 @@ class TakedownSelection:
         has_sample = mask_same_id(_make_entry_names(self._ledger), mask_kept(self._ledger) & (self.reasons == ""))
         self._choose_rows(is_whole & ~has_sample, "copy")
 
-    def add_same_footage(self, root: int, copies: pa.Table) -> None:
-        """Choose the copies that a build has found of the chosen tracks, except of those chosen for their licence.
-
-        Unlike a comparison of the datasets, this finds the repeats within one video, and the copies of copies.
-
-        Args:
-            root: The index of the dataset.
-            copies: Its ``copies.parquet``, in which tracks that are copies of each other have the same ``footage``.
-        """
-        if len(copies):
-            footage_ids = copies["footage"].take(
-                pc.index_in(get_track_ids(self._ledger), copies["track"].combine_chunks())
-            )
-            has_footage_id = footage_ids.is_valid().to_numpy() & (self._dataset_indices == root)
-            is_copy = has_footage_id & mask_same_id(
-                footage_ids, has_footage_id & (self.reasons != "") & (self.reasons != "licence")
-            )
-            self._choose_rows(find_same_tracks(self._ledger, is_copy), "copy")
-
     def add_replaced(self) -> None:
         """Choose the replaced rows of the sources that lose anything, because they may show the same face under other
         ids.
@@ -330,16 +335,8 @@ class TakedownSelection:
 
         The keys for the content of videos come from :meth:`collect_content_keys`.
         """
-        # Bar the requested names, both as they were written and with the prefix of each corpus. ``hash_person_name``
-        # also bars a person's name in any other list, whatever its case and spacing.
         sources = qualify_names(self._ledger, "source_key")
-        keys = {key_of("licence", name) for name in request.licences}
-        corpora = self._ledger["dataset"].unique().drop_null().to_pylist()
-        for kind, names in (("source", request.sources), ("person", request.persons)):
-            for name in names:
-                keys |= {
-                    key_of(kind, name_variant) for name_variant in (name, *(f"{corpus}/{name}" for corpus in corpora))
-                }
+        keys = self._list_name_keys(request) | {key_of("licence", name) for name in request.licences}
         keys.update(map(hash_person_name, self._list_names_to_bar(request.persons)))
 
         # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed entries and tracks.
@@ -384,6 +381,21 @@ class TakedownSelection:
             self._ledger["clip_id"].filter(pa.array(is_barred & ~in_removed_source & ~is_single_track)).to_pylist()
         )
         return frozenset(keys | {key_of("clip", clip_id) for clip_id in clip_ids})
+
+    def collect_requested_keys(self, request: Request) -> frozenset[str]:
+        """Return keys that tell the requested rows from the other removed ones, when the takedown is repeated."""
+        is_other = ~self.is_requested_whole & ~self._ledger["replaced"].to_numpy()
+        in_whole_video = self.is_requested_whole & ~mask_same_id(self._video_ids, is_other)
+        videos = self._ledger.filter(in_whole_video)
+        names_by_kind = {
+            "source": qualify_names(videos, "source_key"),
+            "content": videos["file_checksum"],
+            "clip": self._ledger["clip_id"].filter(self.is_requested_whole & ~in_whole_video),
+        }
+        return frozenset(self._list_name_keys(request)).union(
+            (key_of(kind, name) for kind, names in names_by_kind.items() for name in names.drop_null().to_pylist()),
+            list_track_keys(self._ledger, self.is_requested & ~self.is_requested_whole),
+        )
 
     def collect_content_keys(self, surveys: Sequence[TakedownSurvey]) -> set[str]:
         """Return the receipt keys by which the affected videos are recognised from their bytes, under any name.
@@ -461,6 +473,16 @@ class TakedownSelection:
             is_affected |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._expand_to_same_bytes(is_affected)))
 
+    def _list_name_keys(self, request: Request) -> set[str]:
+        """Return the keys of the requested sources and persons, as they were written and with each corpus's prefix."""
+        corpora = self._ledger["dataset"].unique().drop_null().to_pylist()
+        return {
+            key_of(kind, name_variant)
+            for kind, names in (("source", request.sources), ("person", request.persons))
+            for name in names
+            for name_variant in (name, *(f"{corpus}/{name}" for corpus in corpora))
+        }
+
     def _list_names_to_bar(self, persons: Sequence[str]) -> set[str]:
         """Return the names of the requested persons that are to be kept out of every list of videos.
 
@@ -528,6 +550,10 @@ class TakedownSelection:
     def _choose_rows(self, rows: npt.NDArray[np.bool_], why: str) -> None:
         """Choose the rows in the mask ``rows`` for the reason ``why``. Rows that are already chosen keep their reason."""
         self.reasons[rows & (self.reasons == "")] = why
+        if why in _WHOLE_ENTRY_REASONS:
+            self.is_requested_whole |= rows
+        if why in _WHOLE_ENTRY_REASONS + _TRACK_REASONS:
+            self.is_requested |= rows
 
     def _expand_to_same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """Expand a mask to all rows of the same sources, and of the files that ``duplicate_of`` says have the same bytes."""
