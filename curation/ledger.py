@@ -22,7 +22,7 @@ from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.shards.catalogue.ledger_reader import read_ledger_blocks, read_ledger_files
 from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, block_name, ledger_path
 from faceloom.shards.format.dataset_path import find_dataset
-from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, TRIED_TRIMS_COLUMN, TRIM_COLUMN
+from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, TRIED_TRIMS_COLUMN, TRIM_COLUMN, TURNS_COLUMN
 from faceloom.shards.side_tables.signatures import Signature, SignedFaceTrack
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import block_tables, file_names, write_table
@@ -65,6 +65,7 @@ SCHEMA = pa.schema(
         pa.field("track", pa.string()),
         pa.field("lane", pa.int32()),
         pa.field("stretches", STRETCHES_TYPE),
+        pa.field(TURNS_COLUMN, pa.string()),
     ]
 )
 """The standard columns of the ledger. Added measures append their own.

@@ -22,6 +22,25 @@ MAX_LISTENER_SPEECH_S = 0.3
 """A person counts as only listening if they speak for less than this time."""
 LISTENING_REASON = "the person listens to another voice"
 OVERLAP_REASON = "two people speak at once"
+_MIN_SPEECH_S = 0.5
+"""A window with less speech than this counts as having none."""
+_MIN_ROLE_FRACTION = 2 / 3
+"""The fraction of the speech during which the person must speak, or listen, to be given that role."""
+
+
+def choose_role(speech_s: float, speaking_s: float, listening_s: float, moving_fraction: float) -> str | None:
+    """Return ``speaking``, ``listening`` or ``silent`` for a time span, or None if it has none of these roles.
+
+    Args:
+        speech_s: For how long anybody speaks.
+        moving_fraction: The fraction of the span in which the person's lips move as in speech.
+    """
+    if speech_s < _MIN_SPEECH_S:
+        # If the lips move, the voice may have been muted or missed by the detector, so the role is unknown.
+        return "silent" if moving_fraction < 0.5 else None
+    if speaking_s >= _MIN_ROLE_FRACTION * speech_s:
+        return "speaking"
+    return "listening" if listening_s >= _MIN_ROLE_FRACTION * speech_s and listening_s > MAX_LISTENING_S else None
 
 
 def describe_other_voice(columns: Mapping[str, Any]) -> str | None:

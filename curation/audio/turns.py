@@ -7,6 +7,7 @@ The result, :class:`VoiceStates`, has five masks with one value per moment. Two 
 ``listening`` (it is heard without the person's) and ``overlap`` (the person and somebody else in the frame both speak).
 """
 
+import itertools
 import math
 from collections.abc import Callable, Sequence
 
@@ -15,6 +16,7 @@ import numpy as np
 from faceloom.curation.audio.lip_sync import LipSync
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
 from faceloom.curation.audio.speech import SpeechFinder
+from faceloom.curation.audio.stored_turns import StoredTurns, Turn, TurnState
 from faceloom.curation.audio.voices import MOMENT_S, LipTrack, VoiceStates, attribute_voices
 
 _CHUNK_MOMENTS = 60
@@ -60,7 +62,7 @@ class SpeakerTurns:
         """Return the states of the moments in a time span, at least one, or None if their audio is missing or cannot be
         decoded.
         """
-        first_moment = min(self._time_to_moment(start_s), self._num_moments - 1)
+        first_moment = self._find_first_moment(start_s)
         end_moment = max(self._time_to_moment(stop_s), first_moment + 1)
 
         # ``_chunk_cache`` caches the result of :meth:`_classify_chunk` by the index of the chunk.
@@ -74,6 +76,26 @@ class SpeakerTurns:
         return VoiceStates(
             *np.concatenate(chunks, axis=1)[:, first_moment % _CHUNK_MOMENTS :][:, : end_moment - first_moment]
         )
+
+    def list_turns(self, start_s: float, stop_s: float) -> StoredTurns | None:
+        """Return the moments of a time span as runs of one state, or None if :meth:`between` does."""
+        if (states := self.between(start_s, stop_s)) is None:
+            return None
+
+        # The masks are not exclusive, and the first one that is set decides.
+        masks = {
+            TurnState.OVERLAP: states.overlap,
+            TurnState.SPEAKING: states.speaking,
+            TurnState.LISTENING: states.listening,
+            TurnState.UNCLEAR: states.speech,
+            TurnState.MOUTHING: states.moving,
+        }
+        turns = []
+        end_s = self._start_s + self._find_first_moment(start_s) * MOMENT_S
+        for state, moments in itertools.groupby(np.select([*masks.values()], [*masks], TurnState.SILENT)):
+            turns.append(Turn(end_s, end_s + len([*moments]) * MOMENT_S, TurnState(state)))
+            end_s = turns[-1].end_s
+        return StoredTurns(tuple(turns))
 
     def has_other_voice(self, start_s: float, stop_s: float) -> bool:
         """Return whether another voice is heard in a time span for longer than :data:`MAX_LISTENING_S` alone, or
@@ -104,6 +126,10 @@ class SpeakerTurns:
         before_s = measure_turn_s(self.between(start_s - reach_s, start_s), -1)
         after_s = measure_turn_s(self.between(stop_s, stop_s + reach_s), 1)
         return max(self._start_s, start_s - before_s), min(self._stop_s, stop_s + after_s)
+
+    def _find_first_moment(self, start_s: float) -> int:
+        """Return the index of the first moment of a time span. It exists even if the span begins after the shot."""
+        return min(self._time_to_moment(start_s), self._num_moments - 1)
 
     def _time_to_moment(self, time_s: float) -> int:
         """Return the index of the moment that begins nearest to ``time_s``, clipped to the range from 0 to the number

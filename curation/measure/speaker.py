@@ -12,10 +12,10 @@ from pydantic import Field
 from faceloom.curation.audio.lip_sync import LipSync, lip_shape
 from faceloom.curation.audio.roles import (
     LISTENING_REASON,
-    MAX_LISTENING_S,
     OVERLAP_REASON,
     SPEAKER_MEASURE,
     TURNS_REVISION,
+    choose_role,
 )
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.turns import SpeakerTurns, sum_moments_s
@@ -25,12 +25,11 @@ from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.turns import find_shot_turns
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_CORNER
+from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.weights.models import model_path
 
-_MIN_SPEECH_S = 0.5
-"""A window with less speech than this counts as having none."""
-_MIN_ROLE_FRACTION = 2 / 3
-"""The fraction of the speech during which the person must speak, or listen, to be given that role."""
+_TURNS_MARGIN_S = 0.6
+"""How far the stored turns reach beyond a window on each side, which allows for a shift of the audio."""
 _EYE_CORNER_DISTANCE_CM = 8.9
 """The distance between the outer corners of the eyes in the canonical face."""
 
@@ -75,6 +74,7 @@ class Speaker(PackagedMeasure):
         "role": "speaking, listening or silent; null if it cannot be determined",
     }
     window_inputs = ("others", "voice")
+    cache_tag = TURNS_COLUMN
     is_costly = True  # Other people are tracked only when this measure needs their lips.
     is_benchmarked = True
     has_optional_limits = False
@@ -91,8 +91,16 @@ class Speaker(PackagedMeasure):
         """Return the durations of speaking, listening and overlapping speech, and the person's role.
 
         Without audio, all results are None. For a stored sample, ``overlap_s`` is None, because it shows nobody else.
+
+        During curation, the turns are added to the window's ``texts``. They are a standard column of the ledger, so the
+        measure does not declare them.
         """
         if isinstance(window, SourceWindow):
+            start_s = float(window.shot.times_s[window.start])
+            stop_s = start_s + window.length / window.fps
+            shot_turns = find_shot_turns(window, self.loaded, self.weight_versions.lip_sync)
+            if turns := shot_turns.list_turns(start_s - _TURNS_MARGIN_S, stop_s + _TURNS_MARGIN_S):
+                window.texts[TURNS_COLUMN] = turns.delay(-start_s).to_json()
             return measure_speaker_role(window, self.loaded, self.weight_versions.lip_sync)
         return summarise_voices(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {
             "overlap_s": None
@@ -148,12 +156,5 @@ def summarise_voices(voice_states: VoiceStates | None) -> dict[str, Any]:
 
     # The states are five masks over the moments. The second, ``moving``, says whether the lips move as in speech.
     speech_s, _, speaking_s, listening_s, overlap_s = map(sum_moments_s, voice_states)
-    role = None
-    if speech_s < _MIN_SPEECH_S:
-        # If the lips move, the voice may have been muted or missed by the detector, so the role is unknown.
-        role = "silent" if voice_states.moving.mean() < 0.5 else None
-    elif speaking_s >= _MIN_ROLE_FRACTION * speech_s:
-        role = "speaking"
-    elif listening_s >= _MIN_ROLE_FRACTION * speech_s and listening_s > MAX_LISTENING_S:
-        role = "listening"
+    role = choose_role(speech_s, speaking_s, listening_s, float(voice_states.moving.mean()))
     return {"speaking_s": speaking_s, "listening_s": listening_s, "overlap_s": overlap_s, "role": role}

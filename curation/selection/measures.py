@@ -194,7 +194,11 @@ class StoredMeasure:
         def compute_result() -> StoredMeasureResult:
             assert self.ready is not None
             previous_boxes = window.text_boxes
+            previous_columns = set(window.texts)
             numbers, texts = self.ready.compute_results(window)
+
+            # A measure may also set a standard column on the window, as ``speaker`` does with the turns.
+            texts |= {name: text for name, text in window.texts.items() if name not in previous_columns}
             return StoredMeasureResult(
                 self.name,
                 t0_s,

@@ -8,6 +8,8 @@ window. So a shot is first covered with *sections*, which are windows as long as
 import math
 from collections.abc import Callable, Iterator
 
+import numpy as np
+
 from faceloom.curation.analysis.per_frame import Span
 
 
@@ -61,6 +63,39 @@ def trim_run(run: Span, shot: Span, margin: int, min_length: int) -> Span:
     precedes_fault = stop < shot[1]
     margin = min(margin, (stop - start - min_length) // max(1, follows_fault + precedes_fault))
     return start + margin * follows_fault, stop - margin * precedes_fault
+
+
+def split_at_turns(
+    is_own: np.ndarray, is_other: np.ndarray, max_other: float, max_own: float, max_length: int
+) -> Iterator[Span]:
+    """Yield the spans in which a person either speaks alone or only listens, from left to right.
+
+    Neighbouring spans meet in the middle of the pause between two voices. A span may contain a little of the wrong
+    voice, such as a short "yes", but does not begin or end with it. Frames with both voices suit neither kind of span.
+
+    Args:
+        is_own: Whether the person's voice is heard in each frame, bool ``[T]``.
+        is_other: The same for any other voice.
+        max_other: How many frames with another voice a speaker's take may have.
+        max_own: How many frames with the person's voice a listener's take may have.
+        max_length: The length of the longest take. The limits apply to any part of a span that is this long.
+    """
+    start = 0
+    while len(single_voice_frames := np.flatnonzero(is_own[start:] != is_other[start:])):
+        # The next voice that is heard alone determines the kind of span.
+        first = start + int(single_voice_frames[0])
+        is_right, is_wrong, max_wrong = (is_own, is_other, max_other) if is_own[first] else (is_other, is_own, max_own)
+        start += int(np.flatnonzero(is_wrong[start:first]).max(initial=-1)) + 1
+
+        # Find where there has been too much of the wrong voice, and go back to where the right one was last heard.
+        wrong_frames = first + np.flatnonzero(is_wrong[first:])
+        num_recent = np.arange(1, len(wrong_frames) + 1) - np.searchsorted(wrong_frames, wrong_frames - max_length + 1)
+        limit = int(wrong_frames[num_recent > max_wrong].min(initial=len(is_own)))
+        last = first + int(np.flatnonzero((is_right & ~is_wrong)[first:limit])[-1])
+        later_frames = wrong_frames[wrong_frames > last]
+        stop = (last + 1 + int(later_frames[0])) // 2 if len(later_frames) else len(is_own)
+        yield start, stop
+        start = stop
 
 
 def choose_take_length(num_frames: int, min_length: int, max_length: int) -> int:

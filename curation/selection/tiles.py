@@ -14,10 +14,12 @@ import numpy as np
 
 from faceloom.curation.analysis.face_tracks import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.audio.roles import MAX_LISTENER_SPEECH_S, SPEAKER_MEASURE
+from faceloom.curation.audio.stored_turns import OTHER_VOICE, OWN_VOICE
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
-from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, trim_run
+from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, split_at_turns, trim_run
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import is_tracked_well
 from faceloom.curation.selection.window_judge import WindowJudge
@@ -241,8 +243,14 @@ def _fill_with_takes(
     """Yield the takes of a shot from left to right, and write the reasons for rejected frames to ``tiling.losses``.
 
     A take passes the rules both in sections (see :mod:`faceloom.curation.selection.takes`) and as a whole, with one crop.
+    If other voices are limited, it also ends where the speaker changes.
     """
     losses = tiling.losses
+    fps = judge.tracked_face.sampling.fps
+
+    # These masks are filled in from the turns of each section that passes.
+    is_own_voice = np.zeros(shot[1], bool)
+    is_other_voice = np.zeros(shot[1], bool)
 
     def check_cheaply(section: Span) -> FrameRejection | None:
         result = _check_cheap_rules(judge, shot, section, brief)
@@ -250,7 +258,25 @@ def _fill_with_takes(
 
     def check_fully(section: Span) -> FrameRejection | None:
         result = _check_all_rules(judge, shot, section, brief)
-        return result if isinstance(result, FrameRejection) else None
+        if isinstance(result, FrameRejection):
+            return result
+        if turns := judge.get_turns(result):
+            is_own_voice[slice(*section)] = turns.make_mask(OWN_VOICE, section[1] - section[0], fps)
+            is_other_voice[slice(*section)] = turns.make_mask(OTHER_VOICE, section[1] - section[0], fps)
+        return None
+
+    def list_long_turns(start: int, stop: int) -> list[Span]:
+        max_other_s = judge.config.measures.get(SPEAKER_MEASURE, {}).get("max_listening_s")
+        if max_other_s is None:
+            return []
+        spans = split_at_turns(
+            is_own_voice[start:stop],
+            is_other_voice[start:stop],
+            max_other=max_other_s * fps,
+            max_own=MAX_LISTENER_SPEECH_S * fps,
+            max_length=judge.config.window.frames,
+        )
+        return [(start + first, start + end) for first, end in spans if end - first >= min_length]
 
     def find_long_runs(span: Span, step: int, check: Callable[[Span], FrameRejection | None]) -> Iterator[Span]:
         for start, stop in find_passing_runs(span, min(FRAMES, min_length), step, check, losses):
@@ -262,9 +288,12 @@ def _fill_with_takes(
     # The measures are slow, so they see only the runs that the cheap rules leave long enough.
     for cheap_run in find_long_runs(shot, _STEP, check_cheaply):
         for run in find_long_runs(cheap_run, MEASURED_STEP, check_fully):
-            start, stop = trim_run(run, shot, round(_TAKE_MARGIN_S * judge.tracked_face.sampling.fps), min_length)
+            start, stop = trim_run(run, shot, round(_TAKE_MARGIN_S * fps), min_length)
             losses[start:stop] = [None] * (stop - start)
-            yield from _split_into_takes(judge, shot, (start, stop), min_length, tiling, brief)
+
+            # If no turn is long enough for a take, the rules judge the whole run, and so give a reason for losing it.
+            for turn in list_long_turns(start, stop) or [(start, stop)]:
+                yield from _split_into_takes(judge, shot, turn, min_length, tiling, brief)
 
 
 def _split_into_takes(

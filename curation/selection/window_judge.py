@@ -13,6 +13,7 @@ import numpy as np
 
 from faceloom.curation.analysis.tracked_face import TrackedFace
 from faceloom.curation.audio.roles import describe_other_voice
+from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, import_packaged_measures
 from faceloom.curation.measure.view import Shot, SourceWindow
@@ -23,6 +24,7 @@ from faceloom.curation.selection.clip_lengths import compute_export_duration_s
 from faceloom.curation.selection.crop_probe import CropProber
 from faceloom.curation.selection.measures import StoredMeasure, UnmeasuredSpan
 from faceloom.curation.selection.sync import get_audio_delay_ms
+from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
@@ -264,6 +266,12 @@ class WindowJudge:
                     return np.asarray(words + get_audio_delay_ms(window, self.config) / 1000)
         return None
 
+    def get_turns(self, window: Candidate) -> StoredTurns | None:
+        """Return who speaks when in a measured window, after any shift of its audio, or None if that is not known."""
+        if TURNS_COLUMN not in window.texts:
+            return None
+        return StoredTurns.from_json(window.texts[TURNS_COLUMN]).delay(get_audio_delay_ms(window, self.config) / 1000)
+
     def attach_longer_window(self, window: Candidate) -> Candidate:
         """Return ``window`` with ``longer`` set to the first longer window around it that passes, if there is one.
 
@@ -272,4 +280,12 @@ class WindowJudge:
         if not self.config.window.longer_s:
             return window
         passing = filter(None, map(self.accept_if_passing, longer_candidates(self.tracked_face, window, self.config)))
-        return replace(window, longer=next(passing, None))
+        longer = next(passing, None)
+        if longer is None or TURNS_COLUMN not in longer.texts:
+            return replace(window, longer=longer)
+
+        # An export may extract all of the longer window, so the sample stores its turns.
+        times_s = self.tracked_face.sampling.times_s
+        turns = StoredTurns.from_json(longer.texts[TURNS_COLUMN])
+        turns = turns.delay(float(times_s[longer.start] - times_s[window.start]))
+        return replace(window, longer=longer, texts={**window.texts, TURNS_COLUMN: turns.to_json()})

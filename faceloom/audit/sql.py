@@ -36,6 +36,20 @@ from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.storage.location import AnyPath, location
 from faceloom.text.cells import guarded
 
+_TURNS_VIEW = """
+    SELECT clip_id, dataset, source_key, person, state,
+        round(t0_s + greatest(start_s, 0), 3) AS t0_s, round(least(t0_s + end_s, t1_s), 3) AS t1_s
+    FROM (
+        SELECT *, turn[1]::DOUBLE AS start_s, turn[2]::DOUBLE AS end_s, turn[3] AS state
+        FROM (
+            SELECT clip_id, dataset, source_key, person, t0_s, t1_s, unnest(from_json(turns, '[["VARCHAR"]]')) AS turn
+            FROM outcomes WHERE outcome = 'kept'
+        )
+    ) AS sample_turns
+    WHERE end_s > 0 AND start_s < sample_turns.t1_s - sample_turns.t0_s - 0.001
+"""
+"""The view ``turns``, with a row for each turn of each sample. It omits the margin that is stored around a sample."""
+
 
 @dataclass(frozen=True)
 class QueryResult:
@@ -66,7 +80,7 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> QueryR
 
     - ``ledger``, ``samples`` and ``telemetry``, which :func:`faceloom.audit.views.views` describes.
     - ``outcomes``, which is ``ledger`` without the rows that were replaced by a later revision.
-    - ``stretches`` and ``copies``.
+    - ``stretches``, ``turns`` and ``copies``.
     - ``people``, if the dataset's people were identified.
     - ``manifest``, if that argument is given.
 
@@ -102,10 +116,13 @@ def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> It
 
     # `ledger` becomes a view that joins the ledger's files with the columns that are stored elsewhere, such as
     # captions.
-    registered_tables, view_definitions = join_added_columns(sample_table, tables, query)
-    if "outcomes" in query.lower():
+    turns_view = _TURNS_VIEW if "turns" in query.lower() else ""
+    registered_tables, view_definitions = join_added_columns(sample_table, tables, query + turns_view)
+    if turns_view or "outcomes" in query.lower():
         registered_tables["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
         view_definitions["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
+    if turns_view:
+        view_definitions["turns"] = turns_view
 
     with (
         _open_stretches_table(dataset, query) as stretches,
@@ -120,7 +137,9 @@ def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> It
             hint = ("" if "manifest" in tables else "; the manifest view needs --manifest FILE") + format_people_hint(
                 sample_table, query
             )
-            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
+            raise UserError(
+                f"{error}\navailable views: {', '.join(tables)}, stretches, turns, outcomes{hint}"
+            ) from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
             # If reading the joined columns has failed, prefer that error, which DuckDB buries in one of its own.
             raise registered_tables[BESIDE_LEDGER_TABLE].error or UserError(

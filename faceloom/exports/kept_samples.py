@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import curated_source
 from faceloom.exports.clips.drivers import Drivers
@@ -17,13 +18,13 @@ from faceloom.shards.contents.ledger_table import LedgerTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import index_path
 from faceloom.shards.decisions.sample_captions import SampleCaptions
-from faceloom.shards.format.ledger_columns import TRIM_COLUMN
+from faceloom.shards.format.ledger_columns import TRIM_COLUMN, TURNS_COLUMN
 from faceloom.shards.index import DamageError, explain_damage, read_index
 from faceloom.shards.side_tables.receipts import COLUMNS, read_takedown_keys
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
 """The fields of a clip's own sample that extraction reads."""
-_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", TRIM_COLUMN])]
+_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *curated_source.COLUMNS, "labels", TRIM_COLUMN, TURNS_COLUMN])]
 
 
 class KeptSampleReader:
@@ -101,6 +102,7 @@ class KeptSampleReader:
                     caption,
                     driver,
                     transcripts.get(row["clip_id"]),
+                    turns=StoredTurns.from_json(row[TURNS_COLUMN]) if row.get(TURNS_COLUMN) else None,
                     curated_source=source,
                 )
                 clips.append(replace(kept_sample, trim_id=row.get(TRIM_COLUMN)))

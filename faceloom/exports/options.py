@@ -18,6 +18,7 @@ from faceloom.exports.registry import target_of
 from faceloom.exports.selection.silence import validate_silent_share
 from faceloom.exports.split import resolve_held_out_fraction
 from faceloom.exports.suitability import refuse_unpaired
+from faceloom.exports.selection.voices import needs_single_voice
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, format_frames_option
 from faceloom.exports.targets.target import CAPTION, Target
@@ -107,7 +108,7 @@ class ExportOptions:
     selection: Annotated[SampleQuota | None, _Option(_QUOTA_FLAGS, format_words=_format_quota)] = None
     """Limits on the exported clips. Those that an earlier run chose stay chosen."""
     other_voices: Annotated[bool, _Option("--other-voices")] = False
-    """Whether a model that trains on audio also gets clips with a voice other than their person's."""
+    """Whether takes, and the clips for a model that trains on audio, may have a voice other than their person's."""
     voice_references: Annotated[bool, _Option("--voice-references")] = False
     """Whether each clip comes with its person's voice from another clip."""
 
@@ -177,7 +178,7 @@ class ExportOptions:
             control=parse_control(self.control),
             silent_share=None if self.silent_share is None else float(self.silent_share),
             hold_out_people=held_out_fraction,
-            other_voices=self.other_voices and target.uses_audio,
+            other_voices=self.other_voices and needs_single_voice(target, are_takes=config.export.takes),
         )
 
     def adjust_record(self, record: ExportRecord) -> ExportRecord:

@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS
 from faceloom.errors import UserError
 from faceloom.exports import reference_origins as origins
 from faceloom.exports.migrations.fragments import keep_drivers_unknown, read_with_states
@@ -109,6 +110,7 @@ def write_fragment(
     with_origins: bool = False,
     with_speech: bool = False,
     silence: bool = False,
+    with_roles: bool = False,
 ) -> None:
     """Write the results of extraction to a block's fragment, atomically. The existing rows of other clips are kept.
 
@@ -120,6 +122,7 @@ def write_fragment(
         with_origins: Store where reference images and voices come from.
         with_speech: Store the :data:`SPOKEN` columns. This is for prompts that quote speech.
         silence: Store whether the person is silent or listens. This is for exports with ``--silent-share``.
+        with_roles: Store each clip's role, masks and timed words. This is for exports with audio.
     """
     out = location(out)
     old_fragment = find_fragment(out, block)
@@ -147,6 +150,7 @@ def write_fragment(
             **dict(zip(_SIZE_COLUMNS, extraction.size or (), strict=False)),
             "frames": extraction.frames,
             "silence": extraction.clip.silence,
+            **{key: value for key, value in (extraction.clip.speech or {}).items() if value},
             TRIM_COLUMN: extraction.clip.trim_id,
             **origins.origins_to_cells(extraction.origins),
             "description": extraction.description,
@@ -165,6 +169,7 @@ def write_fragment(
         *SPOKEN * with_speech,
     ]
     fields += [("silence", pa.string())] * silence
+    fields += [(key, pa.string()) for key in SPEECH_KEYS] * with_roles
     fields += [(SIDE_COLUMN, pa.string())] * (SIDE_COLUMN in old_fragment.column_names)
     fields += [(TRIM_COLUMN, pa.string())] * any(row.get(TRIM_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))

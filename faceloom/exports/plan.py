@@ -249,6 +249,7 @@ def prepare(dataset: AnyPath, out: AnyPath, trainer: str, options: ExportOptions
         }
         record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=options.caption)
         record = record.with_dataset_state(base).model_copy(update=options.get_saved_values() | derived_values)
+        record = record.model_copy(update={"speech": record.target.carries_audio})
         plan = _make_plan(dataset, base, out, record, drivers, retry=True)
 
         # Only now is the folder known to be an export of this dataset, which the user may be told to delete.

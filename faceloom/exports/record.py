@@ -69,6 +69,10 @@ class ExportRecord(ExportOrigin):
     """The OpenCV line thickness of all control drawings. With 0, it depends on each clip's height."""
     licences: bool = Field(False, exclude_if=lambda licences: not licences)
     """Whether samples in tar shards include their licence, and omit the path of their source."""
+    speech: bool = Field(False, exclude_if=lambda speech: not speech)
+    """Whether each clip has its role, its masks and its timed words. An export has them for all its clips or for none,
+    so that its samples can be collated.
+    """
     revision: int = Field(1, exclude_if=lambda revision: revision == 1)
     """The revision of the export rules that the whole export is known to follow. Below :data:`EXPORT_REVISION`,
     the README and the trainer configurations may be outdated, and at 1, a reference may have another licence than its

@@ -78,6 +78,7 @@ def reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Expo
             "subfolder_digits",
             "line_thickness",
             "licences",
+            "speech",
             "revision",
             "takedowns",
             "complete_before_takedown",

@@ -21,13 +21,14 @@ import numpy as np
 import numpy.typing as npt
 import torch
 
+from faceloom.curation.audio.clip_speech import MASK_STATES
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.stored import read_pose
 from faceloom.reading.collate import DecodedSample, MetaDict
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.index import DamageError
-from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 
 META_FIELD = "meta.json"
 """The stored field that holds a sample's metadata."""
@@ -133,6 +134,11 @@ class SampleDecoder:
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
         """Compute one requested field from the stored field ``source`` of a sample."""
         value = sample[source]
+
+        # A mask has a character for each frame that is not padding, or none if it is unknown. Only the `meta.json` of an
+        # export has the key `frames`.
+        if field in self.keys and field in MASK_STATES:
+            return np.array([*(value.get(field) or "").ljust(value.get("frames", FRAMES))]) == "1"
 
         # A key of `meta.json`. If a float replaces null, all values are cast to float, so that a batch has one type.
         if field in self.keys:

@@ -23,6 +23,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.arrow.id_index import IdIndex
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS, describe_sample_speech
+from faceloom.curation.audio.transcript import WORDS_COLUMN
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
@@ -31,6 +33,7 @@ from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.left_out import group_ids_by_block
+from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.shards.reader import MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.own_fields import list_stored_fields
@@ -58,7 +61,7 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
         table.root,
         fields,
         stored_fields,
-        keys | STORED_META_KEYS,
+        keys | STORED_META_KEYS | dict.fromkeys(SPEECH_KEYS, ""),
         audio_rate,
         lambda: list_stored_fields(str(table.root)),
     )
@@ -133,8 +136,11 @@ class _LabelledDataset(ShardedDataset):
             "clip_id",
             *META_JSON_COLUMNS,
             *table.corrected_meta_keys,
-            *(key for key in decoder.keys if key not in STORED_META_KEYS),
+            *(key for key in decoder.keys if key not in (*STORED_META_KEYS, *SPEECH_KEYS)),
         ]
+        self._describes_speech = not decoder.keys.keys().isdisjoint(SPEECH_KEYS)
+        if self._describes_speech:
+            self._columns += [name for name in (TURNS_COLUMN, WORDS_COLUMN) if name in table.schema.names]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
             # Reading no blocks and touching these cached properties loads the people, review decisions and receipts
@@ -171,7 +177,9 @@ class _LabelledDataset(ShardedDataset):
         super().reset_open_files()
 
     def __getstate__(self) -> dict[str, Any]:
-        return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
+        return super().__getstate__() | {
+            name: vars(self)[name] for name in ("_table", "_connected", "_columns", "_describes_speech")
+        }
 
     def serialise_left_out(self) -> skipped.SkippedSamples:
         """Return the skipped samples for a loader's state, with the dataset's checksum even if none is skipped."""
@@ -199,4 +207,5 @@ class _LabelledDataset(ShardedDataset):
             raise UserError(
                 f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {quote_path(self.root)}`"
             )
-        return value | labels.slice(label_row, 1).to_pylist()[0]
+        meta = value | labels.slice(label_row, 1).to_pylist()[0]
+        return meta | describe_sample_speech(meta) if self._describes_speech else meta

@@ -12,6 +12,8 @@ TRIED_TRIMS_COLUMN = "review_cuts_tried"
 """The column, in a manifest entry's own row, with a JSON object that maps the id of each trim to why it was refused, or
 to null.
 """
+TURNS_COLUMN = "turns"
+"""The column that says who speaks when, as JSON. ``curation/audio/stored_turns.py`` describes it."""
 MADE_BY_COLUMN = "made_by"
 """The column with the version of Faceloom that made a row. Only the blocks of a record's later ``runs`` store it. For
 the other rows, readers fill in the record's ``begun_by``.
@@ -59,6 +61,7 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES_TYPE,
+        TURNS_COLUMN: pa.string(),
         **dict.fromkeys((TRIM_COLUMN, TRIED_TRIMS_COLUMN, "failed_with", MADE_BY_COLUMN), pa.string()),
     }
 )

@@ -30,7 +30,7 @@ from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards.decisions.trims import iter_segment_revisions
-from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, TRIM_COLUMN
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, TRIM_COLUMN, TURNS_COLUMN
 from faceloom.shards.index import Entry, read_fields, read_index
 from faceloom.shards.schema import TOKENS_FROM_KEY, decode_field
 from faceloom.shards.side_tables.signatures import read_signatures_by_track
@@ -143,7 +143,11 @@ def _read_samples(
                 row.get("decoder"),
                 signature=signatures.get(row["track"]),
                 text_boxes=row.get("text_boxes"),
-                texts={name: row[name] for name in (TRIM_COLUMN, *own_texts(config)) if row.get(name) is not None},
+                texts={
+                    name: row[name]
+                    for name in (TRIM_COLUMN, TURNS_COLUMN, *own_texts(config))
+                    if row.get(name) is not None
+                },
                 track=row["track"],
                 file_checksum=row.get("file_checksum"),
                 copied_from=CopyOrigin(row["clip_id"], row.get(MADE_BY_COLUMN)),

@@ -23,6 +23,7 @@ from faceloom.exports.options import ExportOptions
 from faceloom.exports.record import ExportRecord, read_record
 from faceloom.exports.registry import target_of
 from faceloom.exports.selection.audio_rules import get_audio_limits
+from faceloom.exports.selection.voices import needs_single_voice
 from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths
 from faceloom.exports.targets.shapes import frames_of, resolve_export_crops, resolve_lengths
 from faceloom.exports.targets.sizes import format_sizes
@@ -118,8 +119,13 @@ class TrainerRecipe:
             if target.exact_sync:  # Correct any offset of more than half a frame.
                 tree["sound"] |= {"max_unfixed_ms": target.max_offset_ms, "refine_offset": True}
             tree["measures"]["acoustics"] = {}
-            if not self.options.other_voices:  # Clips that the export would leave out are not worth encoding.
-                tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
+        if needs_single_voice(target, are_takes=are_takes) and not self.options.other_voices:
+            # Takes end where these limits fail, and clips that the export would leave out are not worth encoding.
+            tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
+            if (
+                not target.uses_audio and user_config.sound.measure
+            ):  # A generic target keeps listeners, with their role.
+                tree["sound"]["allow_silent"] = True
         if target.has_transcripts:
             tree["measures"]["transcript"] = {}
             tree["measures"] |= choose_transcript_defaults(load_config(tree)).get("measures", {})
@@ -215,11 +221,12 @@ def recover_trainer_recipe(record: ExportRecord, config: CurationConfig) -> Buil
 
     # A build for a model that trains on audio lacks the speaker limits only if --other-voices was passed.
     speaker_limits = config.measures.get("speaker", {})
+    lacks_limits = all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS)
     arguments = select_passed(
         frames=_abbreviate_lengths(record.lengths, target),
         size=None if config.export.sizes == default_crops.sizes else format_sizes(config.export.sizes),
         framing=None if config.export.framing == default_crops.framing else config.export.framing,
-        other_voices=target.uses_audio and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
+        other_voices=lacks_limits if target.uses_audio else record.other_voices,
         fps=record.fps,
         control=record.control,
         silent_share=record.silent_share,

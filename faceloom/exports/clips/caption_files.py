@@ -1,4 +1,4 @@
-"""Complete the prompt of an exported clip, and write it to the clip's caption file."""
+"""Judge and describe the speech of an exported clip, complete its prompt, and write its caption file."""
 
 import json
 from collections.abc import Mapping
@@ -6,7 +6,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports.clips.takes import KeptSample
+from faceloom.curation.audio.clip_speech import choose_clip_role, describe_speech
+from faceloom.curation.audio.roles import LISTENING_REASON, MAX_LISTENING_S
+from faceloom.curation.audio.stored_turns import OTHER_VOICE
+from faceloom.exports.clips.takes import ClipSpec, KeptSample
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import UnfitError
@@ -24,6 +27,31 @@ def judge_voices(kept_sample: KeptSample, meta: dict[str, Any]) -> KeptSample:
     if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.trim_id:
         raise UnfitError(other_voice_reason)
     return replace(kept_sample, transcript=None) if other_voice_reason else kept_sample
+
+
+def with_speech(kept_sample: KeptSample, spec: ClipSpec, fps: int) -> KeptSample:
+    """Return a copy of the clip with its role, masks and timed words, if the export has those.
+
+    Raises:
+        UnfitError: If the exported audio mixes voices although it must not, unless a reviewer has trimmed the clip.
+    """
+    # A muted track does not show whether the person speaks. The turns count from the sample's first frame.
+    turns = kept_sample.turns if spec.meta["audio"] == "kept" else None
+    turns = turns and turns.delay(float(spec.landmarks_s[0]) - spec.sound_start_s)
+    duration_s = spec.frames / fps
+    if (
+        turns
+        and kept_sample.one_voice
+        and not (kept_sample.trim_id or kept_sample.silence)
+        and turns.sum_duration_s(OTHER_VOICE, duration_s) > MAX_LISTENING_S
+        and choose_clip_role(turns, duration_s) != "listening"
+    ):
+        raise UnfitError(LISTENING_REASON)
+    if kept_sample.speech is None:
+        return kept_sample
+    return replace(
+        kept_sample, speech=describe_speech(turns, kept_sample.transcript, spec.sound_start_s, spec.frames, fps)
+    )
 
 
 def with_prompt(

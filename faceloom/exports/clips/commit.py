@@ -70,6 +70,7 @@ class ExportBlockCommitter:
                 with_origins=record.references,
                 with_speech=target.speech is not None,
                 silence=record.silent_share is not None,
+                with_roles=record.speech,
             )
 
             # A clip that was once left out may have old files in a separate folder. They can go once its new row is

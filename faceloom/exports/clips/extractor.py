@@ -20,6 +20,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS
 from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.config import CLIP_ENCODING
 from faceloom.curation.execution.self_test import check_video
@@ -28,7 +29,7 @@ from faceloom.curation.pipeline.curated_source import CuratedSource, DuplicateSo
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.exports.checks.repeats import estimate_repeat_fraction
 from faceloom.exports.clips.audio import read_audio_track, write_sound, write_wav
-from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
+from faceloom.exports.clips.caption_files import judge_voices, with_prompt, with_speech, write_caption
 from faceloom.exports.clips.drivers import same_moments, window_around
 from faceloom.exports.clips.early_clips import (
     StoredEarlyClip,
@@ -201,6 +202,7 @@ class ClipExtractor:
                 shift = {"audio_moved_ms": delay_ms}
                 sample_meta = sample_meta | shift
                 spec = replace(spec, meta=spec.meta | shift)
+            kept_sample = with_speech(kept_sample, spec, target.fps)
             audio_track = read_audio_track(spec, target)
             if "sound" in target.parts:
                 write_sound(self.output_path("sound", kept_sample), spec, target)
@@ -249,6 +251,8 @@ class ClipExtractor:
         meta = long_enough(sample_meta, target.fps, self.lengths[-1])
         prompted_clip = judge_voices(kept_sample, meta)
         start_s = get_audio_start_s(meta)
+        if kept_sample.speech is not None:  # The audio stays as it was exported.
+            prompted_clip = replace(prompted_clip, speech={key: row.get(key) or "" for key in SPEECH_KEYS})
         voice = self._find_voice_reference(kept_sample, start_s, frames)
 
         # Copy the clip's own files back into place.

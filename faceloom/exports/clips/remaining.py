@@ -14,6 +14,7 @@ from faceloom.exports.outcomes import SCHEMA, find_fragment, is_set_aside, list_
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.selection.audio_rules import find_unfit_audio
 from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_silent
+from faceloom.exports.selection.voices import needs_single_voice
 from faceloom.exports.states import ClipExportState, ExportExclusionReason
 
 
@@ -78,8 +79,8 @@ class ExportBlockPlanner:
     def _read_clips(self, request: ExportBlockRequest) -> list[KeptSample]:
         """Read the requested clips of a block, and annotate them with what is known about their audio.
 
-        For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has trimmed it
-        or it counts towards ``--silent-share``.
+        A clip whose audio does not suit the target is marked as unfit, unless a reviewer has trimmed it or it counts
+        towards ``--silent-share``.
         """
         block = request.block
         dataset = self.reader.dataset
@@ -88,6 +89,9 @@ class ExportBlockPlanner:
         hidden_ids = dropped_ids if request.hidden_ids is None else request.hidden_ids
         clips = self.reader.read(block, request.chosen_ids, hidden_ids, request.held_out)
         clips = plan_sync(clips, dataset, block, record.target, self.config)
+
+        if record.speech:
+            clips = [replace(clip, speech={}) for clip in clips]
 
         has_silent_share = record.silent_share is not None
 
@@ -102,14 +106,22 @@ class ExportBlockPlanner:
                 for clip in clips
             ]
 
-        # The remaining rules apply only to a model that trains on audio.
+        one_voice = needs_single_voice(record.target, are_takes=self.config.export.takes) and not record.other_voices
+        other_voices = find_other_voices(dataset, block) if one_voice else {}
         if not record.target.uses_audio:
-            return clips
+            # A generic target keeps listeners if it can mark them. A clip with turns is judged when it is extracted.
+            return [
+                replace(
+                    clip,
+                    exclusion_reason=None
+                    if clip.trim_id or clip.silence or (record.speech and clip.turns)
+                    else other_voices.get(clip.clip_id),
+                    one_voice=one_voice,
+                )
+                for clip in clips
+            ]
 
-        needs_single_voice = not record.other_voices
-        unfit_reasons = find_unfit_audio(dataset, block, self.config) | (
-            find_other_voices(dataset, block) if needs_single_voice else {}
-        )
+        unfit_reasons = find_unfit_audio(dataset, block, self.config) | other_voices
         # Without --silent-share, there is no room for a silent person. With it, `silence` exempts the clip below.
         unfit_reasons = {
             clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
@@ -119,7 +131,7 @@ class ExportBlockPlanner:
             replace(
                 clip,
                 exclusion_reason=None if clip.trim_id or clip.silence else unfit_reasons.get(clip.clip_id),
-                one_voice=needs_single_voice,
+                one_voice=one_voice,
                 has_music=clip.clip_id in ids_with_music,
             )
             for clip in clips

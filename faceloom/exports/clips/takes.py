@@ -3,13 +3,14 @@ chosen for it, and the result of extracting it.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.audio.transcript import Transcript
 from faceloom.curation.crop.planes import FrameCropper, Picture
 from faceloom.curation.crop.window import CropWindow, render_window
@@ -58,7 +59,11 @@ class KeptSample:
     exclusion_reason: str | None = None
     """The reason why the clip is left out of the export, if that is known before it is extracted."""
     one_voice: bool = False
-    """Whether to leave the clip out if it extends beyond its sample, and another person's voice is heard there."""
+    """Whether to leave the clip out if another person's voice is heard in it, unless its person only listens."""
+    turns: StoredTurns | None = None
+    """Who speaks when, with times that count from the sample's first frame."""
+    speech: Mapping[str, str] | None = None
+    """The clip's role, masks and timed words, which are filled in when it is extracted. None if the export has none."""
     candidates: ClipReferenceCandidates | None = None
     """The samples that may provide its reference image and voice. It is None if the export does not record where those
     come from.
@@ -163,6 +168,9 @@ class ClipSpec:
         start_s, end_s = (
             round(float(probed.pts_s[index] - probed.pts_s[0]), 6) for index in self.frame_indices[[0, -1]]
         )
+
+        # A packed clip shows only the file name of an absolute path or a URL, which several sources may share.
+        source_id = replace(kept_sample.clip, t0_s=None, t1_s=None, box=None).clip_id
         return {
             "fps": fps,
             "frames": self.frames,
@@ -176,6 +184,7 @@ class ClipSpec:
             "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             **origins_to_cells(origins),
             **({"silence": kept_sample.silence} if kept_sample.silence else {}),
+            **({**kept_sample.speech, "source_id": source_id} if kept_sample.speech else {}),
             **(
                 {}
                 if kept_sample.transcript is None
