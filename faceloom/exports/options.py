@@ -16,9 +16,9 @@ from faceloom.exports.record import ExportRecord
 from faceloom.exports.references.voices import validate_voice_references
 from faceloom.exports.registry import target_of
 from faceloom.exports.selection.silence import validate_silent_share
+from faceloom.exports.selection.voices import needs_single_voice
 from faceloom.exports.split import resolve_held_out_fraction
 from faceloom.exports.suitability import refuse_unpaired
-from faceloom.exports.selection.voices import needs_single_voice
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, format_frames_option
 from faceloom.exports.targets.target import CAPTION, Target

@@ -207,6 +207,8 @@ class Dataset:
         - ``landmarks``: float32 ``[T, 478, 3]``, in pixels of that video, with z scaled like x;
         - ``valid``: bool ``[T]``, False for padding and where no face was measured;
         - ``audio``: float32 ``[N]``, mono, as long as the video;
+        - ``speaking_mask`` and ``other_voice_mask``: bool ``[T]``, where the person or somebody else is heard;
+        - ``speech_role`` and ``timed_words``: strings, which are empty if they are unknown;
         - ``control``: the drawn landmarks, uint8 RGB ``[T, H, W, 3]``;
         - ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
         - ``pose``: float32 ``[T, 4, 4]``, as the camera sees the head, whichever version made the sample;

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import pyarrow as pa
 
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.dataset import Dataset, NothingFound
@@ -145,7 +146,9 @@ class ExportDataset(Dataset):
 
         # Listing the keys of `meta.json` reads a shard, so do it only if a requested field is not a stored one.
         stored_names = {"audio", *shard_list.fields, *(name.partition(".")[0] for name in shard_list.fields)}
-        keys = {} if stored_names.issuperset(fields) else dict.fromkeys(table.meta_keys)
+        keys = (
+            {} if stored_names.issuperset(fields) else dict.fromkeys(table.meta_keys) | dict.fromkeys(SPEECH_KEYS, "")
+        )
         decoder = SampleDecoder(self.path, fields, shard_list.fields, keys, audio_rate)
         cache = cache or (shared_cache() if is_remote(self.path) else None)
         reader = ExportShardReader(self.path, shard_list, runs, decoder.stored, cache)

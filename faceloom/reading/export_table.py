@@ -14,7 +14,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS
 from faceloom.errors import UserError
+from faceloom.reading.listeners import PAIRING_KEYS, SPEAKER_CLIP_COLUMN, find_speaker_clips
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
@@ -56,14 +58,17 @@ class ExportTable:
 
     @cached_property
     def meta_keys(self) -> list[str]:
-        """The keys of the first sample's ``meta.json``, which stand for those of all samples."""
-        return next((list(meta) for shard in self._shards.values() for meta in self._read_metas(shard)), [])
+        """The keys of the first sample's ``meta.json``, which stand for those of all samples, and those on speech."""
+        first_meta = next((meta for shard in self._shards.values() for meta in self._read_metas(shard)), None)
+        return [] if first_meta is None else list(dict.fromkeys([*first_meta, *SPEECH_KEYS, *PAIRING_KEYS]))
 
     def read(self, columns: Sequence[str] | None, where: str | None) -> pa.Table:
         """Return the samples that satisfy the SQL condition ``where``, sorted by shape, shard and clip id."""
         columns = list(dict.fromkeys(_CONTENTS_SCHEMA.names if columns is None else columns))
         dataset = self._open_dataset()
-        export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
+        export_columns = dict.fromkeys(
+            [*_CONTENTS_SCHEMA.names, *self.meta_keys, *[SPEAKER_CLIP_COLUMN] * bool(self._shards)]
+        )
         known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
         if dataset:
             dataset.require_complete_measures({*columns, *list_sql_words(where or "")} - known_columns.keys())
@@ -82,12 +87,16 @@ class ExportTable:
             for name in known_columns
             if name in (*columns, *_SORT_COLUMNS, *person_columns) or mentions_columns(where or "", [name])
         ]
+        if SPEAKER_CLIP_COLUMN in needed_columns:
+            needed_columns = list(dict.fromkeys([*needed_columns, *PAIRING_KEYS]))
         rows = self._read_contents([name for name in needed_columns if name in _CONTENTS_SCHEMA.names])
         if meta_columns := [
             name for name in needed_columns if name in self.meta_keys and name not in rows.column_names
         ]:
             tables = map_ahead(partial(self._read_meta_columns, ["clip_id", *meta_columns]), self._shards.values())
             rows = _join_by_clip_id(rows, pa.concat_tables(tables, promote_options="permissive"))
+        if SPEAKER_CLIP_COLUMN in needed_columns:
+            rows = rows.append_column(SPEAKER_CLIP_COLUMN, find_speaker_clips(rows))
 
         # The scope "stored" covers all samples in the dataset's tars, so a clip finds its row even if a reviewer has
         # dropped it since the export was made.

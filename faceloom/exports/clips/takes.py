@@ -3,7 +3,7 @@ chosen for it, and the result of extracting it.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ from faceloom.exports.clips.file_reuse import ClipFileChecksums
 from faceloom.exports.reference_origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.timeline import read_interpolated_frames
+from faceloom.fingerprint import fingerprint
 from faceloom.runtime.failures import Failure
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import Entry, read_field
@@ -170,7 +171,7 @@ class ClipSpec:
         )
 
         # A packed clip shows only the file name of an absolute path or a URL, which several sources may share.
-        source_id = replace(kept_sample.clip, t0_s=None, t1_s=None, box=None).clip_id
+        source_id = fingerprint(dataset=kept_sample.clip.dataset, source=kept_sample.clip.source_key)[:16]
         return {
             "fps": fps,
             "frames": self.frames,
