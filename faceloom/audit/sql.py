@@ -42,7 +42,8 @@ _TURNS_VIEW = """
     FROM (
         SELECT *, turn[1]::DOUBLE AS start_s, turn[2]::DOUBLE AS end_s, turn[3] AS state
         FROM (
-            SELECT clip_id, dataset, source_key, person, t0_s, t1_s, unnest(from_json(turns, '[["VARCHAR"]]')) AS turn
+            SELECT clip_id, dataset, source_key, {person}, t0_s, t1_s,
+                unnest(from_json(turns, '[["VARCHAR"]]')) AS turn
             FROM outcomes WHERE outcome = 'kept'
         )
     ) AS sample_turns
@@ -116,7 +117,8 @@ def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> It
 
     # `ledger` becomes a view that joins the ledger's files with the columns that are stored elsewhere, such as
     # captions.
-    turns_view = _TURNS_VIEW if "turns" in query.lower() else ""
+    person = "person" if "people" in tables else "NULL::VARCHAR AS person"
+    turns_view = _TURNS_VIEW.format(person=person) if "turns" in query.lower() else ""
     registered_tables, view_definitions = join_added_columns(sample_table, tables, query + turns_view)
     if turns_view or "outcomes" in query.lower():
         registered_tables["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})

@@ -12,6 +12,7 @@ from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.audio.other_voices import describe_other_voices
 from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
 from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.stored_turns import OTHER_VOICE, OWN_VOICE, StoredTurns
 from faceloom.curation.audio.transcript import TimedWord, Transcript
 from faceloom.curation.measure.loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure.speaker import Speaker
@@ -93,6 +94,21 @@ def test_roles_alternate_in_one_shot_and_only_own_turns_pass(tmp_path, broken):
         expected = ("speaking", None) if who == speaker else ("listening", "speaker_listens")
         assert (role(window(who, start_s)), broken(window(who, start_s))) == expected
     assert (role(window(0, 3)), broken(window(0, 3))) == (None, "speaker_listens")
+
+
+def test_a_window_stores_who_speaks_when_from_its_first_frame(tmp_path):
+    window = scene(tmp_path, [person(0, (0, 5), (11, 20)), person(1, (5, 11))])
+    for who, start_s, change_s, speaks_first in [(0, 3, 2, True), (1, 3, 2, False), (0, 10, 1, False)]:
+        SPEAKER(measured := window(who, start_s))
+        turns = StoredTurns.from_json(measured.texts["turns"])
+        assert (turns.turns[0].start_s, turns.turns[-1].end_s) == pytest.approx((-0.6, 4.6))
+        times_s = np.arange(48) / FPS
+        is_own = (times_s < change_s) == speaks_first
+        is_clear = np.abs(times_s - change_s) > 0.4
+        assert not (turns.make_mask(OWN_VOICE, 48, FPS) & ~is_own)[is_clear].any()
+        assert not (turns.make_mask(OTHER_VOICE, 48, FPS) & is_own)[is_clear].any()
+        assert turns.make_mask(OWN_VOICE, 48, FPS)[is_own & is_clear].mean() > 0.8
+        assert turns.make_mask(OTHER_VOICE, 48, FPS)[~is_own & is_clear].mean() > 0.8
 
 
 def test_of_two_people_whose_lips_move_the_better_match_speaks(tmp_path):

@@ -1,11 +1,14 @@
 """The tiling of a made-up track, without footage or measures."""
 
+import json
 from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from scipy.spatial.transform import Rotation
 
 from faceloom.builder.recipe import BuildRecipe
@@ -13,11 +16,13 @@ from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
 from faceloom.curation.analysis.tracked_face import TrackedFace
+from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection import tiles, trial
 from faceloom.curation.selection.candidates import Candidate, build_candidate
+from faceloom.curation.selection.takes import split_at_turns
 from faceloom.curation.selection.tiles import FrameRejection, tile_face_track
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
@@ -61,6 +66,7 @@ def judge(clip, **statistics):
         find_failed_rule=broken,
         accept_if_passing=lambda window: None if broken(window) else window,
         measure_and_reframe=lambda each: each,
+        get_turns=lambda _: None,
         on_taken=lambda _: None,
     )
 
@@ -127,7 +133,7 @@ def filled(monkeypatch):
             return FrameRejection(Rejected("yaw", 60, 45), {})
         return Candidate(*span, None, None, {})
 
-    def fill(config, frames, faulty=(), measured=()):
+    def fill(config, frames, faulty=(), measured=(), turns=None):
         times_s = 7 + np.arange(frames) / 12
         record = SimpleNamespace(found=np.ones(frames, bool), frames=lambda _: None)
         shot = SimpleNamespace(
@@ -147,6 +153,7 @@ def filled(monkeypatch):
         made.find_failed_rule = lambda each: (
             Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
         )
+        made.get_turns = lambda each: turns and turns.delay(-each.start / 12)
         made.accept_if_passing = lambda each: None if made.find_failed_rule(each) else each
         fill.tiling = tile_face_track(made)
         return [(window.start, window.stop) for window in fill.tiling.windows]
@@ -184,6 +191,40 @@ def test_takes_cover_what_is_clean_and_every_other_frame_has_a_reason(filled, ki
         for before, after in pairwise([-1, *sorted(faults), 720]):
             if after - before > 80:
                 assert set(range(before + 19, after - 18)) <= set(kept)
+
+
+DIALOGUE = StoredTurns.from_json(
+    '[[0,4,"speaking"],[4,4.4,"listening"],[4.4,9,"speaking"],[9,10,"silent"],[10,16,"listening"],[16,17,"overlap"],'
+    '[17,24.4,"speaking"],[24.4,25,"listening"]]'
+)
+
+
+def test_takes_end_where_another_voice_begins_but_not_at_a_short_yes(filled):
+    takes = filled(takes_config("webdataset"), 300, turns=DIALOGUE)
+    assert np.array(takes) / 12 == pytest.approx(np.array([(0, 9.5), (9.5, 16), (17, 24.4)]), abs=0.05)
+
+
+@pytest.mark.parametrize(("trainer", "options"), [("webdataset", {"other_voices": True}), ("videox-fun", {})])
+def test_takes_ignore_voices_on_request_or_without_audio(filled, trainer, options):
+    config = BuildRecipe(trainer, {"frames": "take", **options}).make_config()
+    assert filled(config, 300, turns=DIALOGUE) == [(0, 300)]
+
+
+def test_a_long_talk_with_rare_doubts_and_long_pauses_loses_nothing(filled):
+    states = ["listening" if at % 80 == 40 else "silent" if at % 200 > 170 else "speaking" for at in range(440)]
+    turns = StoredTurns.from_json(json.dumps([[at / 5, (at + 1) / 5, state] for at, state in enumerate(states)]))
+    assert filled(takes_config("webdataset"), 1056, turns=turns) == filled(takes_config("webdataset"), 1056)
+
+
+@given(st.lists(st.tuples(st.booleans(), st.booleans(), st.integers(1, 40)), min_size=1, max_size=12))
+def test_each_turn_has_one_voice_within_the_limits(runs):
+    is_own, is_other = (np.repeat([run[column] for run in runs], [run[2] for run in runs]) for column in (0, 1))
+    spans = list(split_at_turns(is_own, is_other, max_other=8.4, max_own=3.6, max_length=1000))
+    assert all(0 <= start < stop <= len(is_own) for start, stop in spans)
+    assert all(stop <= start for (_, stop), (start, _) in pairwise(spans))
+    assert all(is_other[start:stop].sum() <= 8 or is_own[start:stop].sum() <= 3 for start, stop in spans)
+    for frame in np.flatnonzero(is_own != is_other):
+        assert any(start <= frame < stop for start, stop in spans)
 
 
 def test_a_fault_that_is_a_small_fraction_of_a_take_still_ends_it(clip):

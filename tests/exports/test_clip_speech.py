@@ -1,0 +1,165 @@
+"""Each clip's role, masks and words in its own time, the pairs of a conversation, and the view of turns."""
+
+import hashlib
+import json
+import wave
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+from torch.utils.data import default_collate
+
+import faceloom
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS, choose_clip_role
+from faceloom.curation.audio.roles import LISTENING_REASON
+from faceloom.curation.audio.stored_turns import StoredTurns
+from faceloom.curation.audio.transcript import TimedWord, Transcript
+from faceloom.exports.options import ExportOptions
+from faceloom.exports.outcomes import find_fragment, store_record
+from faceloom.exports.plan import prepare
+from faceloom.managing.repack import repack
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.takedown.findings import Request
+from tests import videos
+from tests.exports import coded_footage, packed_exports, remote_exports
+from tests.exports.coded_footage import Sample
+from tests.exports.export_updates import decide, speaking
+from tests.exports.take_datasets import INFINITETALK, SIZE, built_for_takes
+from tests.takedown.datasets import take
+
+footage, _quick = coded_footage.footage, remote_exports._quick
+_small, _no_skeletons = packed_exports._small, coded_footage._no_skeletons
+SPEAKS = '[[-0.6,1,"speaking"],[1,1.4,"silent"],[1.4,4.6,"speaking"]]'
+LISTENS = SPEAKS.replace("speaking", "listening")
+SPEAKS_THEN_LISTENS = '[[-0.6,2,"speaking"],[2,4.6,"listening"]]'
+
+
+def set_columns(dataset, **columns):
+    """Set columns of the first block's ledger."""
+    path = ledger_path(dataset, 0)
+    table = pq.read_table(path)
+    for name, cells in columns.items():
+        table = table.drop_columns([name] * (name in table.column_names)).append_column(name, [cells])
+    pq.write_table(table, path)
+    DatasetRecord.load(dataset).model_copy(update={"ledger": (hashlib.sha256(path.read_bytes()).hexdigest(),)}).save(
+        dataset
+    )
+
+
+@pytest.mark.parametrize(
+    ("turns", "role"),
+    [
+        ('[[0,3.4,"speaking"],[3.4,4,"listening"]]', "speaking"),
+        ('[[0,3,"speaking"],[3,3.4,"overlap"],[3.4,4,"listening"]]', "mixed"),
+        ('[[0,0.2,"speaking"],[0.2,4,"listening"]]', "listening"),
+        ('[[0,0.6,"speaking"],[0.6,4,"listening"]]', "mixed"),
+        ('[[-1,0,"speaking"],[0,4,"silent"],[4,5,"listening"]]', "silent"),
+        ('[[0,4,"mouthing"]]', "mixed"),
+        ('[[0,4,"unclear"]]', "mixed"),
+    ],
+)
+def test_a_role_holds_for_the_whole_clip(turns, role):
+    assert choose_clip_role(StoredTurns.from_json(turns), 4.0) == role
+
+
+@pytest.mark.parametrize("late_s", [0.0, 0.3, -0.3])
+def test_mask_and_word_begin_with_the_exported_sound_after_any_shift(tmp_path, late_s):
+    dataset, flash_s = built_for_takes(tmp_path, INFINITETALK, 5, flash_s=3, late_s=late_s)
+    (meta,) = [sample["meta.json"] for sample in faceloom.open(dataset).torch(["meta.json"])]
+    click_s = flash_s + late_s
+    turns = [[-0.6, click_s, "silent"], [click_s, click_s + 0.8, "speaking"], [click_s + 0.8, 5.6, "silent"]]
+    word = TimedWord(" click", meta["pts_s"][0] + click_s, meta["pts_s"][0] + click_s + 0.8)
+    set_columns(dataset, turns=[json.dumps(turns)], transcript_words=[Transcript("en", (word,), (0, 6)).to_json()])
+
+    rows, _ = coded_footage.export(dataset, INFINITETALK, "take", size=SIZE)
+
+    (row,) = rows.values()
+    with wave.open(str(next((tmp_path / "out").rglob("*.wav")))) as file:
+        heard_s = videos.first_click_s(np.frombuffer(file.readframes(10**7), "<i2")[None].astype(float), 16000)
+    assert (row["speech_role"], len(row["speaking_mask"])) == ("speaking", row["frames"])
+    assert (row["speaking_mask"].index("1"), row["speaking_mask"].count("1")) == (round(25 * heard_s), 20)
+    assert json.loads(row["timed_words"])[0]["start_s"] == pytest.approx(heard_s, abs=0.003)
+
+    (sample,) = faceloom.open(dataset).torch(SPEECH_KEYS)
+    assert sample["speaking_mask"].shape == sample["other_voice_mask"].shape == (49,)
+    assert sample["speaking_mask"].nonzero()[0] == round(12 * heard_s)
+    assert json.loads(sample["timed_words"])[0]["start_s"] == pytest.approx(heard_s, abs=0.003)
+
+
+@pytest.mark.parametrize(
+    ("turns", "options", "expected"),
+    [
+        (SPEAKS_THEN_LISTENS, {}, ("left out", LISTENING_REASON, None)),
+        (SPEAKS_THEN_LISTENS, {"other_voices": True}, ("exported", None, "mixed")),
+        (LISTENS, {}, ("exported", None, "listening")),
+        (None, {}, ("left out", LISTENING_REASON, None)),
+    ],
+)
+def test_a_take_with_another_voice_is_a_marked_listener_or_left_out(tmp_path, turns, options, expected):
+    dataset, _ = built_for_takes(tmp_path, "folder", 4)
+    set_columns(dataset, speaker_listening_s=[2.0], speaker_overlap_s=[0.0], **({"turns": [turns]} if turns else {}))
+    (row,) = coded_footage.export(dataset, "folder", "take", size=SIZE, **options)[0].values()
+    assert (row["outcome"], row["message"], row["speech_role"]) == expected
+    roles = [json.loads(path.read_text())["speech_role"] for path in tmp_path.glob("out/clips/*.json")]
+    assert roles == [*filter(None, expected[2:])]
+
+
+@pytest.fixture
+def conversation(tmp_path, footage):
+    """Bob listens to Anna, and later to somebody off screen. Another video has a speaker in those seconds."""
+    samples = [Sample("a", 1), Sample("a", 2, person="bob"), Sample("a", 7, person="bob"), Sample("b", 7), Sample("c")]
+    dataset = speaking(tmp_path, footage, samples)
+    set_columns(dataset, turns=[SPEAKS, LISTENS, LISTENS, SPEAKS, None])
+    return dataset, tmp_path / "out", [sample.id for sample in samples]
+
+
+def read_column(folder, name):
+    return dict(zip(*faceloom.open(folder).samples(["clip_id", name]).to_pydict().values(), strict=True))
+
+
+def test_a_listener_names_the_speaker_while_the_export_has_that_clip(conversation):
+    dataset, out, ids = conversation
+    packed_exports.export(dataset, out, frames=37, fps=12)
+    assert read_column(out, "speaker_clip") == dict.fromkeys(ids) | {ids[1]: ids[0]}
+    assert read_column(out, "speech_role") == dict(
+        zip(ids, ["speaking", "listening", "listening", "speaking", ""], strict=True)
+    )
+
+    (listener,) = faceloom.open(out).torch(SPEECH_KEYS, where="speaker_clip is not null")
+    assert listener["other_voice_mask"].tolist() == [not 12 <= frame < 17 for frame in range(37)]
+    assert not listener["speaking_mask"].any()
+    batch = default_collate([dict(sample["meta.json"]) for sample in faceloom.open(out).torch(["meta.json"])])
+    assert sorted(map(len, batch["speaking_mask"])) == [0, 37, 37, 37, 37]
+
+    decide(dataset, "drop", ids[0])
+    packed_exports.export(dataset, out, frames=37, fps=12)
+    assert read_column(out, "speaker_clip") == dict.fromkeys(ids[1:])
+
+
+def test_an_export_that_began_without_speech_keeps_its_keys_and_reads_as_unknown(conversation):
+    dataset, out, ids = conversation
+    store_record(out, prepare(dataset, out, "webdataset", ExportOptions(9)).record.model_copy(update={"speech": False}))
+    packed_exports.export(dataset, out, frames=9)
+
+    assert not {*SPEECH_KEYS} & {*find_fragment(out, 0).column_names, *faceloom.open(out).sample(0)["meta.json"]}
+    assert read_column(out, "speech_role") == read_column(out, "speaker_clip") == dict.fromkeys(ids)
+    sample = faceloom.open(out).torch(SPEECH_KEYS)[0]
+    assert (sample["speech_role"], sample["speaking_mask"].tolist()) == ("", [False] * 9)
+
+
+def test_sql_lists_the_turns_in_the_time_of_the_source_also_after_a_repack_and_a_takedown(conversation, tmp_path):
+    dataset, _, _ = conversation
+
+    def list_turns(folder):
+        query = "SELECT source_key, t0_s, t1_s FROM turns WHERE state = 'speaking' ORDER BY ALL"
+        return [tuple(row.values()) for row in faceloom.open(folder).sql(query).to_pylist()]
+
+    expected = [("a", 1, 2), ("a", 2.4, 5), ("b", 7, 8), ("b", 8.4, 11)]
+    repack(dataset, tmp_path / "pack", 2, shuffle=1)
+    assert list_turns(dataset) == list_turns(tmp_path / "pack") == expected
+    listeners = faceloom.open(dataset).sql("SELECT DISTINCT person FROM turns WHERE state = 'listening'")
+    assert listeners["person"].to_pylist() == ["bob"]
+
+    take([dataset], Request(sources=("a",)))
+    assert list_turns(dataset) == expected[2:]
+    assert "listening" not in str(pq.read_table(ledger_path(dataset, 0))["turns"].to_pylist())
