@@ -4,5 +4,6 @@ The measures in ``curation/measure/`` call these modules, and ``faceloom/video/a
 
 ``speech.py`` detects speech, and ``voice_search.py`` finds the audio track that holds it. ``lip_sync.py`` and
 ``syncnet.py`` compare lips with audio, ``turns.py`` finds who speaks when, and ``transcriber.py`` runs Whisper.
+``stored_turns.py`` is the stored form of the turns, from which ``clip_speech.py`` derives a clip's role and masks.
 ``acoustics.py`` and ``music.py`` rate the recording.
 """

@@ -408,7 +408,7 @@ def audit_sql(
 
     Queries are read-only, and can access only these views: ledger (results and statistics, with one row for each video
     or segment, and one more for each of its samples after the first), outcomes (the ledger without the old rows of
-    videos that were processed again), stretches (the outcome of each time span),
+    videos that were processed again), stretches (the outcome of each time span), turns (who speaks when),
     samples (one row per field of a sample), copies (duplicate footage), people (one row per face track),
     telemetry (timings) and manifest (the input list). To list the columns of a view, run a query such as
     `DESCRIBE ledger`.

@@ -56,7 +56,7 @@ class ExportRecord(ExportOrigin):
     selection: SampleQuota | None = Field(None, exclude_if=lambda selection: selection is None)
     """The caps, ``--take`` and ``--seed``, which limit the exported clips."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
-    """Whether a model that trains on audio also gets clips of listeners, and of people who speak at the same time."""
+    """Whether takes, and the clips for a model that trains on audio, may have a voice other than their person's."""
     shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
     """The other lengths in frames that a clip may have, in ascending order."""
     references: bool = Field(False, exclude_if=lambda references: not references)

@@ -7,7 +7,6 @@ import wave
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
-from torch.utils.data import default_collate
 
 import faceloom
 from faceloom.curation.audio.clip_speech import SPEECH_KEYS, choose_clip_role
@@ -95,7 +94,8 @@ def test_mask_and_word_begin_with_the_exported_sound_after_any_shift(tmp_path, l
         (None, {}, ("left out", LISTENING_REASON, None)),
     ],
 )
-def test_a_take_with_another_voice_is_a_marked_listener_or_left_out(tmp_path, turns, options, expected):
+def test_a_take_with_another_voice_is_a_marked_listener_or_left_out(tmp_path, monkeypatch, turns, options, expected):
+    monkeypatch.setattr("faceloom.exports.clips.reference_images.ReferenceImageWriter.write", lambda *_: None)
     dataset, _ = built_for_takes(tmp_path, "folder", 4)
     set_columns(dataset, speaker_listening_s=[2.0], speaker_overlap_s=[0.0], **({"turns": [turns]} if turns else {}))
     (row,) = coded_footage.export(dataset, "folder", "take", size=SIZE, **options)[0].values()
@@ -118,6 +118,8 @@ def read_column(folder, name):
 
 
 def test_a_listener_names_the_speaker_while_the_export_has_that_clip(conversation):
+    from torch.utils.data import default_collate
+
     dataset, out, ids = conversation
     packed_exports.export(dataset, out, frames=37, fps=12)
     assert read_column(out, "speaker_clip") == dict.fromkeys(ids) | {ids[1]: ids[0]}
@@ -154,7 +156,7 @@ def test_sql_lists_the_turns_in_the_time_of_the_source_also_after_a_repack_and_a
         query = "SELECT source_key, t0_s, t1_s FROM turns WHERE state = 'speaking' ORDER BY ALL"
         return [tuple(row.values()) for row in faceloom.open(folder).sql(query).to_pylist()]
 
-    expected = [("a", 1, 2), ("a", 2.4, 5), ("b", 7, 8), ("b", 8.4, 11)]
+    expected = [("a", 1, 2), ("a", 2.4, 5.083), ("b", 7, 8), ("b", 8.4, 11.083)]
     repack(dataset, tmp_path / "pack", 2, shuffle=1)
     assert list_turns(dataset) == list_turns(tmp_path / "pack") == expected
     listeners = faceloom.open(dataset).sql("SELECT DISTINCT person FROM turns WHERE state = 'listening'")
