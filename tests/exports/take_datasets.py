@@ -12,10 +12,10 @@ S2V, INFINITETALK, FLASHHEAD = ["videox-fun:s2v", "videox-fun:infinitetalk", "vi
 SIZE = "96x64"
 
 
-def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.0, size=SIZE):
+def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.0, size=SIZE, longer=None):
     """A dataset with one take that begins at 0.5 s, and the time of its flash within the take.
 
-    The click comes ``late_s`` after the flash, and curation has measured that.
+    The click comes ``late_s`` after the flash, and curation has measured that. ``longer`` adds to the take's metadata.
     """
     folder.mkdir(exist_ok=True)
     times = np.arange(round((seconds + 1) * rate)) / float(rate)
@@ -28,7 +28,7 @@ def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.
 
     framed = {"crop_xywh": list(CROP), "size": [int(side) for side in size.split("x")]}
     meta = {"audio": "kept", "audio_moved_ms": round(-1000 * late_s), "framed": framed}
-    meta["longer"] = {"pts_s": [times[first], times[last]], "framed": framed}
+    meta["longer"] = {"pts_s": [times[first], times[last]], "framed": framed, **(longer or {})}
     dataset = dataset_of(folder, times * 1000, more=meta, start=0.5)
     config = BuildRecipe(trainer, {"frames": "take", "size": size}).make_config()
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)

@@ -96,7 +96,7 @@ def test_mask_and_word_begin_with_the_exported_sound_after_any_shift(tmp_path, l
 )
 def test_a_take_with_another_voice_is_a_marked_listener_or_left_out(tmp_path, monkeypatch, turns, options, expected):
     monkeypatch.setattr("faceloom.exports.clips.reference_images.ReferenceImageWriter.write", lambda *_: None)
-    dataset, _ = built_for_takes(tmp_path, "folder", 4)
+    dataset, _ = built_for_takes(tmp_path, "folder", 4.4, longer={"other_voice": LISTENING_REASON})
     set_columns(dataset, speaker_listening_s=[2.0], speaker_overlap_s=[0.0], **({"turns": [turns]} if turns else {}))
     (row,) = coded_footage.export(dataset, "folder", "take", size=SIZE, **options)[0].values()
     assert (row["outcome"], row["message"], row["speech_role"]) == expected

@@ -22,36 +22,34 @@ def judge_voices(kept_sample: KeptSample, meta: dict[str, Any]) -> KeptSample:
     Only the metadata of a longer span around a sample has the entry ``other_voice``; see :func:`long_enough`.
 
     Raises:
-        UnfitError: If there is another voice although the clip must have only one, unless a reviewer has trimmed the clip.
+        UnfitError: If there is another voice although the clip must have only one. A clip that has turns is judged by
+            :func:`with_speech` instead.
     """
-    if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.trim_id:
+    if (other_voice_reason := meta.get("other_voice")) and kept_sample.one_voice and not kept_sample.turns:
         raise UnfitError(other_voice_reason)
     return replace(kept_sample, transcript=None) if other_voice_reason else kept_sample
 
 
-def with_speech(kept_sample: KeptSample, spec: ClipSpec, fps: int) -> KeptSample:
+def with_speech(kept_sample: KeptSample, spec: ClipSpec, target: Target) -> KeptSample:
     """Return a copy of the clip with its role, masks and timed words, if the export has those.
 
     Raises:
-        UnfitError: If the exported audio mixes voices although it must not, unless a reviewer has trimmed the clip.
+        UnfitError: If the exported audio has another voice although it must not. A generic target accepts a listener.
     """
-    # A muted track does not show whether the person speaks. The turns count from the sample's first frame.
-    turns = kept_sample.turns if spec.meta["audio"] == "kept" else None
-    turns = turns and turns.delay(float(spec.landmarks_s[0]) - spec.sound_start_s)
-    duration_s = spec.frames / fps
-    if (
-        turns
-        and kept_sample.one_voice
-        and not (kept_sample.trim_id or kept_sample.silence)
-        and turns.sum_duration_s(OTHER_VOICE, duration_s) > MAX_LISTENING_S
-        and choose_clip_role(turns, duration_s) != "listening"
-    ):
+    # The stored turns count from the sample's first frame, which is the time of its first landmarks.
+    turns = kept_sample.turns and kept_sample.turns.delay(float(spec.landmarks_s[0]) - spec.sound_start_s)
+    duration_s = spec.frames / target.fps
+    has_other_voice = turns is not None and turns.sum_duration_s(OTHER_VOICE, duration_s) > MAX_LISTENING_S
+    is_marked = turns is not None and target.one_folder and choose_clip_role(turns, duration_s) == "listening"
+    if kept_sample.one_voice and has_other_voice and not is_marked:
         raise UnfitError(LISTENING_REASON)
     if kept_sample.speech is None:
         return kept_sample
-    return replace(
-        kept_sample, speech=describe_speech(turns, kept_sample.transcript, spec.sound_start_s, spec.frames, fps)
-    )
+
+    # A muted track does not show whether the person speaks.
+    turns = turns if spec.meta["audio"] == "kept" else None
+    speech = describe_speech(turns, kept_sample.transcript, spec.sound_start_s, spec.frames, target.fps)
+    return replace(kept_sample, speech=speech)
 
 
 def with_prompt(

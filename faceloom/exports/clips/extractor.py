@@ -202,7 +202,7 @@ class ClipExtractor:
                 shift = {"audio_moved_ms": delay_ms}
                 sample_meta = sample_meta | shift
                 spec = replace(spec, meta=spec.meta | shift)
-            kept_sample = with_speech(kept_sample, spec, target.fps)
+            kept_sample = with_speech(kept_sample, spec, target)
             audio_track = read_audio_track(spec, target)
             if "sound" in target.parts:
                 write_sound(self.output_path("sound", kept_sample), spec, target)

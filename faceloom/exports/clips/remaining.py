@@ -106,33 +106,21 @@ class ExportBlockPlanner:
                 for clip in clips
             ]
 
-        one_voice = needs_single_voice(record.target, are_takes=self.config.export.takes) and not record.other_voices
-        other_voices = find_other_voices(dataset, block) if one_voice else {}
-        if not record.target.uses_audio:
-            # A generic target keeps listeners if it can mark them. A clip with turns is judged when it is extracted.
-            return [
-                replace(
-                    clip,
-                    exclusion_reason=None
-                    if clip.trim_id or clip.silence or (record.speech and clip.turns)
-                    else other_voices.get(clip.clip_id),
-                    one_voice=one_voice,
-                )
-                for clip in clips
-            ]
-
-        unfit_reasons = find_unfit_audio(dataset, block, self.config) | other_voices
-        # Without --silent-share, there is no room for a silent person. With it, `silence` exempts the clip below.
-        unfit_reasons = {
-            clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
-        } | unfit_reasons
-        ids_with_music = find_music(dataset, block)
+        target = record.target
+        one_voice = needs_single_voice(target, are_takes=self.config.export.takes) and not record.other_voices
+        unfit_reasons = find_other_voices(dataset, block) if one_voice else {}
+        ids_with_music = find_music(dataset, block) if target.uses_audio else ()
+        if target.uses_audio:
+            # Without --silent-share, there is no room for a silent person. With it, `silence` exempts the clip below.
+            no_room = {clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"}
+            unfit_reasons = no_room | find_unfit_audio(dataset, block, self.config) | unfit_reasons
+        elif record.speech:
+            # A generic target keeps the listeners whose role it can state, so these clips are judged when they are extracted.
+            for clip in filter(lambda clip: clip.turns, clips):
+                unfit_reasons.pop(clip.clip_id, None)
         return [
-            replace(
-                clip,
-                exclusion_reason=None if clip.trim_id or clip.silence else unfit_reasons.get(clip.clip_id),
-                one_voice=one_voice,
-                has_music=clip.clip_id in ids_with_music,
-            )
-            for clip in clips
+            clip
+            if clip.trim_id or clip.silence
+            else replace(clip, exclusion_reason=unfit_reasons.get(clip.clip_id), one_voice=one_voice)
+            for clip in (replace(clip, has_music=clip.clip_id in ids_with_music) for clip in clips)
         ]

@@ -60,7 +60,7 @@ class KeptSample:
     exclusion_reason: str | None = None
     """The reason why the clip is left out of the export, if that is known before it is extracted."""
     one_voice: bool = False
-    """Whether to leave the clip out if another person's voice is heard in it, unless its person only listens."""
+    """Whether to leave the clip out if another person's voice turns out to be heard in it."""
     turns: StoredTurns | None = None
     """Who speaks when, with times that count from the sample's first frame."""
     speech: Mapping[str, str] | None = None
