@@ -169,7 +169,12 @@ def test_reuse_computes_no_analysis_and_cuts_the_same_takes(run, monkeypatch, ta
     get = AnalysisStore.get
 
     def get_and_record(store, table, inputs, compute, *arguments, **options):
-        return get(store, table, inputs, lambda: computed.append(table.name) or compute(), *arguments, **options)
+        def record():
+            result = compute()
+            computed.append(getattr(result, "measure", table.name))
+            return result
+
+        return get(store, table, inputs, record, *arguments, **options)
 
     studio.work_here(monkeypatch)
     monkeypatch.setattr(studio, "_workers", {})
@@ -177,7 +182,8 @@ def test_reuse_computes_no_analysis_and_cuts_the_same_takes(run, monkeypatch, ta
 
     done(run(*TAKES, "--out", "again", "--reuse", "takes"))
 
-    assert computed == []
+    # That release stored no turns, and did not keep listeners apart in takes.
+    assert set(computed) <= {"speaker", "sound"}
     made, released = (
         {path.name: len(read_frames(path)) for path in Path(build).glob("export/clips/*.mp4")}
         for build in ("again", "takes")
