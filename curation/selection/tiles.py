@@ -49,6 +49,8 @@ _MIN_SPLIT_GAIN_S = 0.75
 """Two short clips replace a long one only if they add more than this many seconds of footage."""
 _TAKE_MARGIN_S = 0.5
 """How much of a take is given up next to rejected frames."""
+_MIN_TURN_S = 0.5
+"""A run with less of another voice in all is not split. So little is often the person's own voice, before the lips part."""
 
 _ClipDurations = Mapping[int, float]
 """Maps a window's length in analysed frames to the duration in seconds of the clip that is exported from it."""
@@ -267,7 +269,7 @@ def _fill_with_takes(
 
     def list_long_turns(start: int, stop: int) -> list[Span]:
         max_other_s = judge.config.measures.get(SPEAKER_MEASURE, {}).get("max_listening_s")
-        if max_other_s is None:
+        if max_other_s is None or is_other_voice[start:stop].sum() < _MIN_TURN_S * fps:
             return []
         spans = split_at_turns(
             is_own_voice[start:stop],

@@ -3,6 +3,7 @@
 import json
 import tomllib
 import wave
+from unittest.mock import ANY
 
 import numpy as np
 import pytest
@@ -152,6 +153,8 @@ def test_for_any_other_trainer_all_files_of_a_clip_lie_side_by_side(tmp_path, au
         "end_s": 2.36,
         "source_wh": [WIDTH, HEIGHT],
         "crop_xywh": list(CROP),
+        "source_id": ANY,
+        **dict.fromkeys(("speech_role", "speaking_mask", "other_voice_mask", "timed_words"), ""),
     }
     (pixels,) = decoded(tmp_path / f"out/clips/{clip}.png")[1]
     assert np.abs(pixels.mean(axis=(0, 1)) - (200, 40, 40)).max() < 4

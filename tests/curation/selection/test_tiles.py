@@ -216,6 +216,11 @@ def test_a_long_talk_with_rare_doubts_and_long_pauses_loses_nothing(filled):
     assert filled(takes_config("webdataset"), 1056, turns=turns) == filled(takes_config("webdataset"), 1056)
 
 
+def test_a_doubt_at_either_end_does_not_shorten_a_single_speaker(filled):
+    turns = StoredTurns.from_json('[[0,0.2,"listening"],[0.2,9.8,"speaking"],[9.8,10,"listening"]]')
+    assert filled(takes_config("webdataset"), 120, turns=turns) == [(0, 120)]
+
+
 @given(st.lists(st.tuples(st.booleans(), st.booleans(), st.integers(1, 40)), min_size=1, max_size=12))
 def test_each_turn_has_one_voice_within_the_limits(runs):
     is_own, is_other = (np.repeat([run[column] for run in runs], [run[2] for run in runs]) for column in (0, 1))
