@@ -38,7 +38,8 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.flow.camera import _mask_background
 from faceloom.curation.flow.config import STRIDE
-from faceloom.curation.flow.estimator import FlowEstimator, _to_full_size, foreground
+from faceloom.curation.flow.estimator import FlowEstimator, resize_flow
+from faceloom.curation.flow.foreground import extract_foreground
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.topology import LIPS
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
@@ -187,8 +188,9 @@ def estimate(excerpt: Excerpt, estimator: FlowEstimator) -> tuple[np.ndarray, fl
     first = 0 if estimator.config.every > 1 else 1
     pairs = list(estimator.split_pairs(excerpt.frames[first:], excerpt.points_px[first:]))[-STRIDE:]
     height, width = excerpt.frames.shape[1:3]
-    whole = [_to_full_size(own if camera is None else own + camera, height, width) for own, camera in pairs]
-    kept = np.stack([cv2.resize(foreground(np.linalg.norm(own, axis=2))[0], (width, height)) for own, _ in pairs])
+    whole = [resize_flow(own if camera is None else own + camera, height, width).cpu().numpy() for own, camera in pairs]
+    foregrounds = [extract_foreground(own.norm(dim=2))[0].cpu().numpy() for own, _ in pairs]
+    kept = np.stack([cv2.resize(foreground, (width, height)) for foreground in foregrounds])
     return np.stack(whole), float(kept[excerpt.mask_faces(FACE_GROWTH)].sum() / max(kept.sum(), 1e-6))
 
 

@@ -20,6 +20,7 @@ from statistics import mean
 
 import cv2
 import numpy as np
+import torch
 
 from bench.costs.cutting_builds import DRIVER, EXPORT, RAY, START, WORKERS, Built
 from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
@@ -54,19 +55,17 @@ _TIMED_SAMPLES = 8
 
 
 class WithoutRaft(FlowEstimator):
-    """Leaves what a flow worker does on its core while RAFT runs on a GPU."""
+    """Leaves what a flow worker does besides running RAFT."""
 
     def __init__(self) -> None:
-        import torch
-
         self.config = FlowConfig.model_validate(GPU_FLOW_SETTINGS | {"subtract_camera": True})
-        self.device, self.dtype = torch.device("meta"), "fp32"
+        self.device, self.dtype = torch.device("cpu"), "fp32"
 
-    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator[torch.Tensor]:
         """Yield random flow, without running a model."""
         # Smooth like real flow, because noise takes longer to threshold.
         coarse = np.random.default_rng(0).standard_normal((8, 12, 2), np.float32)
-        return repeat(cv2.resize(coarse, frames.shape[2:0:-1]), len(frames) - 1)
+        return repeat(torch.from_numpy(cv2.resize(coarse, frames.shape[2:0:-1])), len(frames) - 1)
 
 
 def main() -> None:
@@ -154,8 +153,6 @@ def _statistics_s(built: Built) -> float:
 
 def _time_raft(built: Built) -> float:
     """Time the large RAFT, in seconds per TFLOP. The small one is too little of a build's flow to tell."""
-    import torch
-
     torch.set_num_threads(1)
     config = FlowConfig(scale=0.3333, iterations=4, device="cpu")
     estimator = FlowEstimator(config, bring_to_node({config.model: "flow.model"})[config.model])

@@ -31,7 +31,8 @@ from faceloom.curation.face_tokens.encoder import (
     face_encoder,
     fetch_encoder,
 )
-from faceloom.curation.flow.estimator import FlowEstimator, compute_sample_flow
+from faceloom.curation.flow.estimator import FlowEstimator
+from faceloom.curation.flow.foreground import compute_sample_flow
 from faceloom.curation.planning.model_files import flow_weights
 from faceloom.curation.planning.worker_memory import needs_flow_pool
 from faceloom.curation.stored_settings import store_section

@@ -21,17 +21,16 @@ class CustomFlowEstimator(FlowEstimator):
 
     def __init__(self, config: FlowConfig, network: FlowNetwork) -> None:
         # The base class's constructor would load RAFT, so set the attributes that its other methods read instead. The
-        # model's name in `config` is recorded with each sample, and `quick` would turn on shortcuts for RAFT on a CPU.
+        # model's name in `config` is recorded with each sample.
         self.config = config.model_copy(update={"model": _name_network(network), "iterations": None})
         self.device = torch.device("cpu")
         self.dtype = "fp32"
-        self.quick = False
         self._network = network
 
-    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator[torch.Tensor]:
         """Yield the user's flow for each pair of consecutive frames, as float32 ``[H, W, 2]``."""
         for pair in pairwise(frames):
-            yield _run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32)
+            yield torch.from_numpy(_run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32))
 
 
 class CustomFaceEncoder:

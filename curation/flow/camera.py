@@ -5,8 +5,13 @@ Corners outside the person's head and shoulders are tracked with Lucas-Kanade, a
 them with RANSAC.
 """
 
+from typing import TYPE_CHECKING
+
 import cv2
 import numpy as np
+
+if TYPE_CHECKING:
+    import torch
 
 _TRACKING_HEIGHT = 144
 """The height to which frames are resized for tracking. The lengths in the following constants are px at this size."""
@@ -38,8 +43,8 @@ _HAIR_HEIGHT = 0.45
 """How far the hair is masked above the landmarks, in face heights."""
 
 
-def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) -> np.ndarray | None:
-    """Estimate the optical flow that the camera's shift, roll and zoom cause between two frames.
+def estimate_camera_motion(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) -> np.ndarray | None:
+    """Estimate the camera's shift, roll and zoom between two frames.
 
     Args:
         before: The earlier grey frame, uint8 ``[H, W]``.
@@ -48,8 +53,8 @@ def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray
             is assumed to be in the middle.
 
     Returns:
-        The flow in px, float32 ``[H, W, 2]``. None if the camera is static, or if the background does not show its
-        motion reliably.
+        The matrix ``[2, 3]`` that maps (x, y, 1) to its displacement in px. None if the camera is static, or if the
+        background does not show its motion reliably.
     """
     height, width = before.shape
     size = max(1, round(width * _TRACKING_HEIGHT / height)), _TRACKING_HEIGHT
@@ -74,10 +79,18 @@ def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray
     if motion is None:
         return None
 
-    # Scale the translation back to the frame's size, and evaluate the motion at every pixel.
+    # Scale the translation back to the frame's size.
     motion[:, 2] *= height / _TRACKING_HEIGHT
-    rows, columns = np.indices((height, width), np.float32)
-    return np.asarray(cv2.transform(cv2.merge([columns, rows]), motion))
+    return motion
+
+
+def make_camera_flow(motion: np.ndarray, height: int, width: int, device: "torch.device") -> "torch.Tensor":
+    """Return the optical flow in px, float32 ``[height, width, 2]``, that a camera's ``motion`` causes."""
+    import torch
+
+    rows = torch.arange(height, dtype=torch.float32, device=device)[:, None]
+    columns = torch.arange(width, dtype=torch.float32, device=device)
+    return torch.stack([per_x * columns + (per_y * rows + shift) for per_x, per_y, shift in motion.tolist()], dim=-1)
 
 
 def undo_camera_motion(before: np.ndarray, after: np.ndarray, camera_flow: np.ndarray) -> np.ndarray:
@@ -88,14 +101,16 @@ def undo_camera_motion(before: np.ndarray, after: np.ndarray, camera_flow: np.nd
     return np.asarray(cv2.remap(after, map_x, map_y, cv2.INTER_CUBIC, before.copy(), cv2.BORDER_TRANSPARENT))
 
 
-def zero_border_flow(flow: np.ndarray, camera_flow: np.ndarray) -> np.ndarray:
-    """Return a copy of ``flow`` that is 0 in the border that the camera moves into or out of the frame, where flow is a
-    guess.
+def zero_border_flow(flow: "torch.Tensor", motion: np.ndarray) -> "torch.Tensor":
+    """Return a copy of ``flow`` that is 0 in the border that the camera's ``motion`` moves into or out of the frame, where
+    flow is a guess.
     """
     # The border is twice the camera's largest displacement along an axis, but at most a sixteenth of the shorter side.
-    border_px = min(round(2 * float(np.abs(camera_flow).max())), min(flow.shape[:2]) // 16)
-    inner = np.s_[border_px : len(flow) - border_px, border_px : flow.shape[1] - border_px]
-    cleared = np.zeros(flow.shape, np.float32)
+    height, width = flow.shape[:2]
+    corners = np.array([(x, y, 1) for x in (0, width - 1) for y in (0, height - 1)])
+    border_px = min(round(2 * float(np.abs(corners @ motion.T).max())), min(height, width) // 16)
+    inner = np.s_[border_px : height - border_px, border_px : width - border_px]
+    cleared = flow.new_zeros(flow.shape)
     cleared[inner] = flow[inner]
     return cleared
 

@@ -1,22 +1,12 @@
-"""Compute the optical flow of a sample, and reduce it to the foreground motion that weights the training loss.
+"""Estimate the optical flow between consecutive frames with RAFT, apart from the camera's motion.
 
-A sample has 49 frames of 480×720 px, and a *pair* is two consecutive frames. The frames become the stored field in
-these steps:
-
-1. RAFT runs on consecutive frames. It sees only the *content*, the part of the frame without black bars.
-2. With ``subtract_camera``, the camera's motion is subtracted.
-3. The flow's magnitude is computed, in px.
-4. Magnitudes up to the foreground threshold are set to 0 (SkyReels-A1 Eq. 6). The result is called F.
-5. F is averaged over each 8×8 cell, and then over the frames of each latent.
-
-The loss weight itself (Eq. 7) is a cheap function of that field. :mod:`faceloom.shards.reading.motion_weight` computes
-it when it is needed, so that its variant can change without computing the flow again.
+A *pair* is two consecutive frames. The flow stays on RAFT's device, unless ``flow.every`` lets OpenCV fill in the pairs
+that RAFT skips.
 """
 
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -24,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import cv2
 import numpy as np
 
-from faceloom.curation.flow.camera import estimate_camera_flow, undo_camera_motion, zero_border_flow
+from faceloom.curation.flow.camera import estimate_camera_motion, make_camera_flow, undo_camera_motion, zero_border_flow
 from faceloom.curation.flow.config import STRIDE, FlowConfig
 from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.raft import convolve_in_bfloat16, load_raft, optimise_raft_layers
@@ -33,10 +23,6 @@ from faceloom.host.gpu.torch_defaults import WITHOUT_CUDNN
 
 if TYPE_CHECKING:
     import torch
-
-CELL = 8
-"""The number of frame pixels per latent pixel, along each side, in the CogVideoX VAE."""
-
 
 RAFT_MULTIPLE = 8
 """The sides of RAFT's input must be multiples of this."""
@@ -51,39 +37,6 @@ _QUICK_BATCH_PX = 160_000
 
 The transformed weights are several times larger, so reading them pays off only for a batch of this size.
 """
-
-
-@dataclass(frozen=True)
-class ForegroundStats:
-    """The foreground threshold of Eq. 6 for one pair of frames, and statistics of the flow above it, in px of the frame.
-
-    Attributes:
-        tau: The threshold, which is the flow's mean magnitude.
-        mean: The mean magnitude of the foreground pixels, or 0 if there are none.
-        p995: The 99.5th percentile over all pixels, with zeros for the background.
-        maximum: The largest magnitude in the foreground, or 0 if there is none.
-    """
-
-    tau: float
-    mean: float
-    p995: float
-    maximum: float
-
-
-@dataclass(frozen=True)
-class FlowResult:
-    """The foreground flow of one sample, in px of its frames.
-
-    Attributes:
-        flow: The foreground magnitude, pooled over cells and grouped into latent frames, as float16 ``[13, 60, 90]``.
-            It is 0 in black bars.
-        pairs: The tau, mean, 99.5th percentile and maximum of each pair of frames, as float32 ``[48, 4]``.
-        p995: The 99.5th percentile of the unpooled foreground magnitude, over all content pixels of all pairs.
-    """
-
-    flow: np.ndarray
-    pairs: np.ndarray
-    p995: float
 
 
 class FlowEstimator:
@@ -113,8 +66,8 @@ class FlowEstimator:
 
         # ``optimise_raft_layers`` folds the batch norms and switches to channels last. ``optimise_raft_for_cpu``
         # builds on that, and adds Winograd convolutions.
-        self.quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
-        if self.quick:
+        self._is_quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
+        if self._is_quick:
             from faceloom.curation.flow.quick_raft import optimise_raft_for_cpu
 
             optimise_raft_layers(self._raft, bfloat16=False)
@@ -135,17 +88,16 @@ class FlowEstimator:
             given frames, with x to the right and y down.
         """
         for residual_flow, camera_flow in self.split_pairs(frames, None):
-            yield _to_full_size(
-                residual_flow if camera_flow is None else residual_flow + camera_flow, *frames.shape[1:3]
-            )
+            flow = residual_flow if camera_flow is None else residual_flow + camera_flow
+            yield resize_flow(flow, *frames.shape[1:3]).contiguous().cpu().numpy()
 
     def split_pairs(
         self, frames: np.ndarray, faces: np.ndarray | None
-    ) -> Iterator[tuple[np.ndarray, np.ndarray | None]]:
+    ) -> Iterator[tuple["torch.Tensor", "torch.Tensor | None"]]:
         """Yield, for each pair of frames, the flow without the camera's motion, and the camera's flow.
 
-        Both have the size at which RAFT runs, and are in px of that size. The camera's flow is None if nothing was
-        subtracted.
+        Both are float32 ``[h, w, 2]``, at the size at which RAFT runs and in px of that size. The camera's flow is None
+        if nothing was subtracted.
 
         Args:
             frames: uint8 RGB ``[T, H, W, 3]``.
@@ -165,30 +117,34 @@ class FlowEstimator:
         size = max(1, round(width * self.config.scale)), max(1, round(height * self.config.scale))
         if size != (width, height):
             frames = np.stack([_shrink_frame(frame, size, self.config.coarse) for frame in frames])
-        camera_flows: list[np.ndarray | None] = [None] * (len(frames) - 1)
+        motions: list[np.ndarray | None] = [None] * (len(frames) - 1)
         if self.config.subtract_camera:
             for index, (before, after) in enumerate(
                 pairwise(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames)
             ):
-                camera_flows[index] = estimate_camera_flow(
+                motions[index] = estimate_camera_motion(
                     before, after, None if faces is None else faces[index] / (width, height)
                 )
-        if self.config.every > 1:
-            flows = self._iter_interpolated_flows(frames, camera_flows)
-        else:
-            flow_pairs = zip(self.run_raft(frames), camera_flows, strict=True)
-            flows = (flow if camera_flow is None else flow - camera_flow for flow, camera_flow in flow_pairs)
-        for flow, camera_flow in zip(flows, camera_flows, strict=True):
-            yield flow if camera_flow is None else zero_border_flow(flow, camera_flow), camera_flow
+
+        is_interpolated = self.config.every > 1
+        flows = self._iter_interpolated_flows(frames, motions) if is_interpolated else self.run_raft(frames)
+        for flow, motion in zip(flows, motions, strict=True):
+            if motion is None:
+                yield flow, None
+                continue
+            camera_flow = make_camera_flow(motion, len(flow), flow.shape[1], flow.device)
+            yield zero_border_flow(flow if is_interpolated else flow - camera_flow, motion), camera_flow
 
     def _iter_interpolated_flows(
-        self, frames: np.ndarray, camera_flows: Sequence[np.ndarray | None]
-    ) -> Iterator[np.ndarray]:
+        self, frames: np.ndarray, motions: Sequence[np.ndarray | None]
+    ) -> Iterator["torch.Tensor"]:
         """Yield each pair's flow without the camera's motion, running RAFT only on keyframes, every ``config.every``
         frames.
 
         The flow between two keyframes is divided among the pairs in between. No such step spans two latent frames.
         """
+        import torch
+
         # Latent frames begin at the frames 0, 1, 5, 9, …, so the count to ``config.every`` restarts at 1, 5, 9, …
         last = len(frames) - 1
         keyframes = [
@@ -198,28 +154,29 @@ class FlowEstimator:
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames]
         flows = self.run_raft(np.stack([_pad_for_raft(frames[index]) for index in keyframes]))
         for (start, stop), flow in zip(pairwise(keyframes), flows, strict=True):
-            residual_flow = flow
+            residual_flow = flow.cpu().numpy()
             stabilised = greys[start + 1 : stop + 1]
             # Remove the camera's motion from the frames before dividing the flow. Camera shake cannot be seen on plain
             # areas, so subtracting it afterwards would leave its opposite there.
-            for index, camera_flow in enumerate(camera_flows[start:stop]):
-                if camera_flow is not None:
+            for index, motion in enumerate(motions[start:stop]):
+                if motion is not None:
+                    camera_flow = make_camera_flow(motion, height, width, torch.device("cpu")).numpy()
                     residual_flow = residual_flow - _pad_for_raft(camera_flow)
                     stabilised[index] = undo_camera_motion(greys[start + index], stabilised[index], camera_flow)
             step_greys = [*map(_pad_for_raft, greys[start : stop + 1])]
             for pair_flow in iter_pair_flows(
                 residual_flow, step_greys, [*map(_pad_for_raft, stabilised)], coarse=self.config.coarse
             ):
-                yield pair_flow[:height, :width]
+                yield torch.from_numpy(pair_flow[:height, :width])
 
-    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator["torch.Tensor"]:
         """Yield RAFT's flow, float32 ``[H, W, 2]``, for each pair of consecutive ``frames``, at their size."""
         import torch
 
         height, width = frames.shape[1:3]
         previous_features: torch.Tensor | None = None
         min_batch_size = (
-            _QUICK_BATCH_PX // (round_up_raft_side(height) * round_up_raft_side(width)) if self.quick else 1
+            _QUICK_BATCH_PX // (round_up_raft_side(height) * round_up_raft_side(width)) if self._is_quick else 1
         )
         batch_size = max(self.config.batch_pairs, min_batch_size)
         for start in range(0, len(frames) - 1, batch_size):
@@ -232,7 +189,7 @@ class FlowEstimator:
                 previous_features = features[-1:]
                 flow = raft_flow(self._raft, images[:-1], features[:-1], features[1:], self.config.iterations)
                 # Remove the padding at the right and the bottom.
-                flows = flow[:, :, :height, :width].permute(0, 2, 3, 1).cpu().numpy()
+                flows = flow[:, :, :height, :width].permute(0, 2, 3, 1)
             yield from flows
 
     def _preprocess_frames(self, frames: np.ndarray) -> "torch.Tensor":
@@ -283,127 +240,6 @@ def raft_flow(
     return upsampled
 
 
-def foreground(magnitude: np.ndarray) -> tuple[np.ndarray, ForegroundStats]:
-    """Compute the foreground flow of one pair (SkyReels-A1 Eq. 6): F = [|f| > τ]·|f|, where τ is the mean of |f|.
-
-    Args:
-        magnitude: The flow's magnitude |f| in px, float32 ``[H, W]``. It must not include black bars, which would lower
-            τ.
-
-    Returns:
-        F, with the same shape, and its statistics.
-    """
-    tau = float(magnitude.mean(dtype=np.float64))
-    is_moving = magnitude > tau
-    F = np.where(is_moving, magnitude, np.float32(0))
-    mean = float(F.sum(dtype=np.float64) / max(1, int(np.count_nonzero(is_moving))))
-    return F, ForegroundStats(tau, mean, float(np.quantile(F, 0.995)), float(F.max()))
-
-
-def pool(F: np.ndarray) -> np.ndarray:
-    """Average each 8×8 cell of a map ``[H, W]``, and return ``[H / 8, W / 8]``.
-
-    Raises:
-        ValueError: If a side is not a multiple of 8.
-    """
-    height, width = F.shape
-    if height % CELL or width % CELL:
-        raise ValueError(f"a {height}×{width} frame does not split into {CELL}×{CELL} cells")
-    cells: np.ndarray = F.reshape(height // CELL, CELL, width // CELL, CELL).mean(axis=(1, 3))
-    return cells
-
-
-def group_49_to_13(pooled: np.ndarray) -> np.ndarray:
-    """Group the maps of 48 frame pairs, ``[48, h, w]``, into those of 13 latent frames, as the causal VAE groups frames.
-
-    Pair i belongs to its earlier frame i. The last frame has no successor, and uses the pair before it. Latent 0 is
-    frame 0, and latent k is the mean of frames 4k−3 … 4k. Any number of pairs that is divisible by 4 works, and others
-    raise ``ValueError``.
-    """
-    if len(pooled) % STRIDE:
-        raise ValueError(f"{len(pooled)} pairs do not split into latents of {STRIDE} frames")
-    by_frame = np.concatenate([pooled, pooled[-1:]])
-    later_latents = by_frame[1:].reshape(-1, STRIDE, *pooled.shape[1:]).mean(axis=1)
-    return np.concatenate([by_frame[:1], later_latents])
-
-
-def compute_sample_flow(
-    frames: np.ndarray,
-    valid_x0x1: tuple[int, int],
-    n_valid: int,
-    estimator: FlowEstimator,
-    points_px: np.ndarray | None = None,
-) -> FlowResult:
-    """Compute the foreground flow of a sample's video.
-
-    RAFT, the threshold τ and all statistics see only the content, so black bars change nothing inside it. Outside it
-    the flow is 0, even within a cell that the content's edge divides. The result's ``p995`` is an exact quantile (with
-    linear interpolation) over the content pixels of all pairs of the sample's own frames, with zeros for the
-    background. With ``flow.coarse``, τ and the statistics are computed on the smaller grid of pixels on which RAFT
-    runs.
-
-    Args:
-        frames: uint8 RGB ``[49, 480, 720, 3]``.
-        valid_x0x1: The columns x0 ≤ x < x1 that hold the content. The rest is black bars.
-        n_valid: The number of frames that come from the source, at least 2. The others are repeats, whose flow is 0 by
-            definition and is in no statistic.
-        points_px: The landmarks, ``[49, N, 2]``. They keep the person from being mistaken for the background when the
-            camera's motion is estimated.
-
-    Raises:
-        ValueError: If ``valid_x0x1`` or ``n_valid`` is out of range.
-    """
-    x0, x1 = valid_x0x1
-    num_pairs = len(frames) - 1
-    height, width = frames.shape[1:3]
-    if not 0 <= x0 < x1 <= width:
-        raise ValueError(f"content columns {x0}..{x1} do not lie within a frame {width} px wide")
-    if not 2 <= n_valid <= len(frames):
-        raise ValueError(f"n_valid is {n_valid}, not between 2 and the number of frames, {len(frames)}")
-    pooled = np.zeros((num_pairs, height // CELL, width // CELL), np.float32)
-    pair_stats = np.zeros((num_pairs, 4), np.float32)
-    padded_foreground = np.zeros((height, width), np.float32)
-    faces = None if points_px is None else points_px - (x0, 0)
-    for i, speed in enumerate(_measure_speeds(frames[:n_valid, :, x0:x1], faces, estimator)):
-        if i == 0:
-            foregrounds = np.empty((n_valid - 1, *speed.shape), np.float32)
-        foregrounds[i], stats = foreground(speed)
-
-        # Put the content back between the black bars, and average over cells. With ``flow.coarse``, the map may have
-        # RAFT's smaller size, and is enlarged first.
-        if speed.shape == (height, x1 - x0):
-            padded_foreground[:, x0:x1] = foregrounds[i]
-            pooled[i] = pool(padded_foreground)
-        else:
-            padded_foreground[:, x0:x1] = cv2.resize(foregrounds[i], (x1 - x0, height))
-            pooled[i] = cv2.resize(padded_foreground, (width // CELL, height // CELL), interpolation=cv2.INTER_AREA)
-        pair_stats[i] = stats.tau, stats.mean, stats.p995, stats.maximum
-    p995 = float(np.quantile(foregrounds, 0.995, overwrite_input=True))
-    return FlowResult(group_49_to_13(pooled).astype(np.float16), pair_stats, p995)
-
-
-def _measure_speeds(frames: np.ndarray, faces: np.ndarray | None, estimator: FlowEstimator) -> Iterator[np.ndarray]:
-    """Yield the magnitude of each pair's flow as float32, in px of ``frames``.
-
-    The maps have the size of the frames, or with ``flow.coarse`` the size at which RAFT runs. ``faces`` are the
-    landmarks in px, ``[T, N, 2]``, or None.
-    """
-    height, width = frames.shape[1:3]
-    is_builtin = isinstance(estimator, FlowEstimator)  # a caller's own estimator needs only the method `pairs`
-    if is_builtin and (estimator.config.subtract_camera or estimator.config.coarse):
-        for residual_flow, _ in estimator.split_pairs(frames, faces):
-            flow = residual_flow if estimator.config.coarse else _to_full_size(residual_flow, height, width)
-            dx = flow[..., 0] * (width / flow.shape[1])
-            dy = flow[..., 1] * (height / len(flow))
-            yield np.sqrt(dx * dx + dy * dy)
-        return
-    for flow in estimator.pairs(frames):
-        dx = flow[..., 0]
-        dy = flow[..., 1]
-        # The faster formula rounds differently, which only `quick` allows.
-        yield np.sqrt(dx * dx + dy * dy) if is_builtin and estimator.quick else np.hypot(dx, dy)
-
-
 def _shrink_frame(frame: np.ndarray, size: tuple[int, int], coarse: bool) -> np.ndarray:
     """Shrink a frame to ``size`` (width, height). With ``coarse``, a faster method with two steps is used where it
     applies.
@@ -424,12 +260,12 @@ def round_up_raft_side(side: int) -> int:
     return max(RAFT_MINIMUM, math.ceil(side / RAFT_MULTIPLE) * RAFT_MULTIPLE)
 
 
-def _to_full_size(flow: np.ndarray, height: int, width: int) -> np.ndarray:
-    """Resize a flow field to ``[height, width, 2]``, and scale its vectors to px of that size."""
+def resize_flow(flow: "torch.Tensor", height: int, width: int) -> "torch.Tensor":
+    """Resize a flow field ``[h, w, 2]`` to ``[height, width, 2]``, and scale its vectors to px of that size."""
+    import torch
+
     small_height, small_width = flow.shape[:2]
     if (small_height, small_width) == (height, width):
-        return np.ascontiguousarray(flow)
-    scale = np.array([width / small_width, height / small_height], np.float32)
-    resized: np.ndarray = cv2.resize(flow, (width, height), interpolation=cv2.INTER_LINEAR)
-    resized *= np.tile(scale, (width, 1))  # NumPy is slow on rows of two numbers
-    return resized
+        return flow
+    scaled = torch.stack([flow[..., 0] * (width / small_width), flow[..., 1] * (height / small_height)])
+    return torch.nn.functional.interpolate(scaled[None], (height, width), mode="bilinear")[0].permute(1, 2, 0)

@@ -14,6 +14,7 @@ from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder
 from faceloom.curation.face_tokens import encoder as face_tokens
 from faceloom.curation.flow import estimator as flow
 from faceloom.curation.flow.config import FlowConfig
+from faceloom.curation.flow.foreground import compute_sample_flow
 from faceloom.curation.measure.words import _PhraseScorer
 from faceloom.evaluation.networks import curricular, inception, openpose
 from faceloom.training.encoding.vae import VaeCodec
@@ -23,6 +24,7 @@ from tests.gpu.fake_cuda import CUDA, fake_tensors, loaded, on_fake_gpu, on_meta
 from tests.gpu.real_size import real_siglip, with_blocks, with_vae
 
 FRAMES = np.zeros((17, 480, 720, 3), np.uint8)
+SAMPLE = FRAMES[:5], (120, 600), 5
 FACE = np.zeros((512, 512, 3), np.uint8)
 
 
@@ -36,9 +38,9 @@ def counted(make, use):
 
 
 def raft():
-    network, config = on_meta(raft_large), FlowConfig(device="cuda")
+    network, config = on_meta(raft_large), FlowConfig(device="cuda", scale=0.5, iterations=2)
     with mock.patch.object(flow, "load_raft", side_effect=lambda *_: loaded(network)):
-        return counted(lambda: flow.FlowEstimator(config, Path()), lambda made: list(made.pairs(FRAMES[:3])))
+        return counted(lambda: flow.FlowEstimator(config, Path()), lambda made: compute_sample_flow(*SAMPLE, made))
 
 
 def tokens():
@@ -84,9 +86,11 @@ def test_a_network_keeps_its_precision_and_waits_only_for_its_input_and_its_resu
     assert [wait.split()[0] for wait in counts.waits.elements()] == ["upload", "download"]
 
 
-def test_raft_reads_nothing_back_but_its_flow():
-    waits = on_fake_gpu(raft).waits
-    assert [wait.split()[0] for wait in waits.elements() if not wait.startswith("upload")] == ["download"]
+def test_flow_stays_on_the_gpu_until_it_is_pooled():
+    waits = {wait: count for wait, count in on_fake_gpu(raft).waits.items() if not wait.startswith("upload")}
+    assert waits == {"download foreground.py": 2, "read foreground.py": 1}, (
+        "the cells, the statistics and the percentile"
+    )
 
 
 def pretrained(kind, folder):

@@ -7,12 +7,13 @@ from typing import Any
 
 import cv2
 import numpy as np
+import torch
 from scipy.ndimage import gaussian_filter1d
 from scipy.spatial import KDTree
 from scipy.spatial.transform import Rotation
 
 from faceloom.curation.face_tokens.encoder import PatchTokens, align_face
-from faceloom.curation.flow.estimator import CELL, foreground, group_49_to_13
+from faceloom.curation.flow.foreground import CELL, extract_foreground, group_49_to_13
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import quantise
@@ -108,7 +109,7 @@ def _derive_flow(points_px: np.ndarray, hand_px: np.ndarray) -> tuple[np.ndarray
         _, nearest = KDTree(points_px[at]).query(cells, distance_upper_bound=3 * CELL)
         speeds = np.append(np.linalg.norm(points_px[at + 1] - points_px[at], axis=1), 0)[nearest]
         speeds[np.linalg.norm(cells - hand_px[at], axis=2) < _HAND_PX] = np.linalg.norm(hand_px[at + 1] - hand_px[at])
-        fields.append(foreground(speeds.astype(np.float32))[0])
+        fields.append(extract_foreground(torch.from_numpy(speeds).float())[0].numpy())
     return group_49_to_13(np.stack(fields)).astype(np.float16), float(np.quantile(fields, 0.995))
 
 

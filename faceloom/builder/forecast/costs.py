@@ -54,7 +54,7 @@ class MeasuredCosts:
     face_s: float
     """The time per sample to make the aligned face and the reference image."""
     statistics_s: float
-    """The time per sample for the flow work other than RAFT. It stays on the CPU even if RAFT runs on a GPU."""
+    """The time per sample for the flow work other than RAFT. It is an upper bound for a GPU, which takes over most of it."""
     raft_s: float
     """The time of RAFT per TFLOP."""
     siglip_s: float

@@ -47,10 +47,9 @@ def test_raft_as_a_flow_worker_runs_it(settings, width, frames, monkeypatch):
     monkeypatch.setattr(flow, "repeatable_inference", lambda **_: torch.no_grad())  # inference mode hides kernels
     monkeypatch.setattr(flow, "iter_pair_flows", lambda own, frames, *_, **__: [own] * (len(frames) - 1))
     monkeypatch.setattr(torch.Tensor, "cpu", lambda tensor: torch.empty(tensor.shape))
-    monkeypatch.setattr(flow, "_to_full_size", lambda *_: None)
     estimator = FlowEstimator(config, None)
     with FlopCounterMode(display=False) as counter, Traffic() as traffic:
-        list(estimator.pairs(np.zeros((frames, 480, width, 3), np.uint8)))
+        list(estimator.split_pairs(np.zeros((frames, 480, width, 3), np.uint8), None))
     ours = operations.count_raft_operations(config, width, frames)
     assert ours.convolutions == counter.get_flop_counts()["Global"][aten.convolution]
     assert ours.flop == counter.get_total_flops()

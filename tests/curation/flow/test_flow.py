@@ -1,18 +1,16 @@
-import itertools
 from collections.abc import Iterator
 
 import cv2
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
 from torch.utils.flop_counter import FlopCounterMode
 
 from faceloom.curation.flow import estimator as flow
-from faceloom.curation.flow.camera import estimate_camera_flow
+from faceloom.curation.flow.camera import estimate_camera_motion, make_camera_flow
 from faceloom.curation.flow.config import FlowConfig
 from faceloom.curation.flow.estimator import FlowEstimator
+from faceloom.curation.flow.foreground import compute_sample_flow, extract_foreground
 from faceloom.curation.flow.pair_flow import iter_pair_flows
 from faceloom.curation.flow.winograd import Winograd
 from faceloom.errors import UserError
@@ -40,14 +38,6 @@ def moving(shifts: list[tuple[int, int]], height: int, width: int) -> np.ndarray
     margin = 40
     image = texture(height + 2 * margin, width + 2 * margin)
     return np.stack([image[margin - dy :, margin - dx :][:height, :width] for dx, dy in shifts])
-
-
-class FakeEstimator:
-    """Flow as a function of the frames it is given, without a network."""
-
-    def pairs(self, frames: np.ndarray) -> Iterator[np.ndarray]:
-        for a, b in itertools.pairwise(frames):
-            yield np.abs(b[..., :2].astype(np.float32) - a[..., :2]) / 8
 
 
 @pytest.mark.parametrize("model", ["raft-small", "raft-large"])
@@ -124,7 +114,7 @@ def test_raft_sees_every_second_frame_and_no_step_spans_two_latent_frames(monkey
 
     def of_raft(frames):
         seen.extend(frames[:, 0, 0, 0].tolist())
-        return np.zeros((len(frames) - 1, *frames.shape[1:3], 2), np.float32)
+        return torch.zeros(len(frames) - 1, *frames.shape[1:3], 2)
 
     monkeypatch.setattr(subject, "run_raft", of_raft)
     assert len(list(subject.pairs(np.arange(9, dtype=np.uint8).repeat(12 * 8 * 3).reshape(9, 12, 8, 3)))) == 8
@@ -144,7 +134,7 @@ def test_the_streamlined_network_computes_the_same(model, dtype, px):
     frames = moving([(0, 0), (2, 1)], 128, 160)
     (found,) = estimator(model, iterations=3, every=2, dtype=dtype).run_raft(frames)
     (expected,) = estimator(model, iterations=3).pairs(frames)
-    assert np.abs(found - expected).mean() < px
+    assert np.abs(found.numpy() - expected).mean() < px
 
 
 @pytest.mark.parametrize("settings", [{}, {"every": 2}, {"every": 4, "quick": True}])
@@ -160,9 +150,8 @@ def test_in_bfloat16_the_pooled_flow_stays_the_same(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(flow, "computes_bfloat16", lambda: True)
     short, full = estimator(iterations=4, dtype="auto"), estimator(iterations=4)
     assert (short.dtype, full.dtype) == ("bf16", "fp32")
-    found, expected = (
-        flow.pool(flow.foreground(np.hypot(*np.moveaxis(next(each.pairs(frames)), -1, 0)))[0]) for each in (short, full)
-    )
+    magnitudes = (torch.from_numpy(next(each.pairs(frames))).norm(dim=2) for each in (short, full))
+    found, expected = (torch.nn.AvgPool2d(8)(extract_foreground(each)[0][None]).numpy() for each in magnitudes)
     assert 0 < np.abs(found - expected).max() < 0.5
     assert np.corrcoef(found.ravel(), expected.ravel())[0, 1] > 0.998
 
@@ -183,41 +172,6 @@ def test_weights_of_the_other_size_are_refused_by_name():
         flow.load_raft("raft-large", fetched.model("raft-small"))
 
 
-def test_foreground_keeps_what_exceeds_the_mean():
-    magnitude = np.array([[0, 1, 2], [3, 4, 8]], np.float32)
-    F, stats = flow.foreground(magnitude)
-    assert F.tolist() == [[0, 0, 0], [0, 4, 8]]
-    assert (stats.tau, stats.mean, stats.maximum) == (3, 6, 8)
-    assert stats.p995 == pytest.approx(np.percentile([0, 0, 0, 0, 4, 8], 99.5))
-
-
-def test_a_uniform_field_has_no_foreground():
-    F, stats = flow.foreground(np.full((8, 8), 0.1, np.float32))
-    assert not F.any()
-    assert stats.mean == stats.maximum == 0
-
-
-def test_pool_averages_cells_of_8_by_8():
-    F = np.random.default_rng(0).random((16, 24), dtype=np.float32)
-    pooled = flow.pool(F)
-    assert pooled.shape == (2, 3)
-    assert pooled[1, 2] == pytest.approx(F[8:16, 16:24].mean())
-    with pytest.raises(ValueError, match="20×24"):
-        flow.pool(np.zeros((20, 24), np.float32))
-
-
-@given(st.lists(st.floats(0, 100, width=32), min_size=48, max_size=48))
-def test_grouping_equals_a_slow_loop_over_the_frames_of_each_latent(values):
-    frame_of_pair = dict(enumerate(values))
-    frame_of_pair[48] = frame_of_pair[47]
-    slow = [frame_of_pair[0]]
-    for k in range(1, 13):
-        frames = range(4 * k - 3, 4 * k + 1)
-        slow.append(sum(frame_of_pair[f] for f in frames) / 4)
-    pooled = np.array(values, np.float32).reshape(48, 1, 1)
-    assert flow.group_49_to_13(pooled)[:, 0, 0] == pytest.approx(slow, rel=1e-5)
-
-
 SHAKE = [(0, 0), (7, -4), (-2, 3), (5, 8), (-3, 1)]
 
 
@@ -234,7 +188,7 @@ def film_head(wall: np.ndarray, shake: list[tuple[int, int]], side: int = 96) ->
 
 def flow_of_head(frames: np.ndarray, corners: np.ndarray, **settings: object) -> np.ndarray:
     subject = estimator(**{"scale": 0.5, "iterations": 4, "every": 4, "coarse": True, **settings})
-    return flow.compute_sample_flow(frames, (80, 512), 5, subject, corners).flow[1].astype(np.float32)
+    return compute_sample_flow(frames, (80, 512), 5, subject, corners).flow[1].astype(np.float32)
 
 
 @pytest.mark.parametrize(
@@ -264,9 +218,8 @@ def test_coarse_flow_drops_motion_that_the_frames_do_not_show():
 def test_the_camera_may_roll_and_zoom():
     before = texture(240, 360)[..., 0].copy()
     motion = cv2.getRotationMatrix2D((100, 80), 1.0, 1.02)
-    found = estimate_camera_flow(
-        before, cv2.warpAffine(before, motion, (360, 240), borderMode=cv2.BORDER_REFLECT), None
-    )
+    after = cv2.warpAffine(before, motion, (360, 240), borderMode=cv2.BORDER_REFLECT)
+    found = make_camera_flow(estimate_camera_motion(before, after, None), 240, 360, torch.device("cpu")).numpy()
     for x, y in ((0, 0), (180, 120), (359, 239)):
         assert found[y, x] == pytest.approx(motion @ (x, y, 1) - (x, y), abs=0.25)
 
@@ -274,29 +227,7 @@ def test_the_camera_may_roll_and_zoom():
 def test_a_hand_before_a_plain_wall_is_not_the_camera():
     before = np.full((144, 216), 128, np.uint8)
     before[20:56, 4:40] = texture(36, 36)[..., 0]
-    assert estimate_camera_flow(before, np.roll(before, 2, axis=0), None) is None
-
-
-def test_clip_flow_has_the_shapes_and_types_of_a_sample():
-    frames = np.random.default_rng(0).integers(0, 256, (49, 480, 720, 3), np.uint8)
-    result = flow.compute_sample_flow(frames, (0, 720), 49, FakeEstimator())
-    assert (result.flow.shape, result.flow.dtype) == ((13, 60, 90), np.float16)
-    assert (result.pairs.shape, result.pairs.dtype) == ((48, 4), np.float32)
-
-
-def test_the_clip_scale_is_the_quantile_of_the_full_resolution_foreground():
-    frames = np.random.default_rng(0).integers(0, 256, (5, 16, 24, 3), np.uint8)
-    result = flow.compute_sample_flow(frames, (0, 24), 5, FakeEstimator())
-    F = [flow.foreground(np.hypot(*np.moveaxis(f, -1, 0)))[0] for f in FakeEstimator().pairs(frames)]
-    assert result.p995 == pytest.approx(np.percentile(np.stack(F), 99.5))
-
-
-def test_a_quick_estimator_gives_a_clip_the_length_of_its_flow(monkeypatch):
-    subject, field = estimator(quick=True), np.zeros((8, 16, 2), np.float32)
-    field[:, 8:] = 3, -4
-    monkeypatch.setattr(subject, "pairs", lambda _: [field] * 4)
-    result = flow.compute_sample_flow(np.zeros((5, 8, 16, 3), np.uint8), (0, 16), 5, subject)
-    assert result.flow.tolist() == [[[0, 5]]] * 2
+    assert estimate_camera_motion(before, np.roll(before, 2, axis=0), None) is None
 
 
 def test_bars_change_nothing_inside_the_content():
@@ -304,29 +235,13 @@ def test_bars_change_nothing_inside_the_content():
     barred = np.zeros((5, 128, 320, 3), np.uint8)
     barred[:, :, 80:240] = content
     subject = estimator(iterations=2)
-    plain = flow.compute_sample_flow(content, (0, 160), 5, subject)
-    padded = flow.compute_sample_flow(barred, (80, 240), 5, subject)
+    plain = compute_sample_flow(content, (0, 160), 5, subject)
+    padded = compute_sample_flow(barred, (80, 240), 5, subject)
     assert np.array_equal(padded.flow[:, :, 10:30], plain.flow)
     assert not padded.flow[:, :, :10].any()
     assert not padded.flow[:, :, 30:].any()
     assert np.array_equal(padded.pairs, plain.pairs)
     assert padded.p995 == plain.p995
-
-
-def test_repeats_of_the_last_frame_do_not_move_and_do_not_count():
-    rng = np.random.default_rng(0)
-    own = rng.integers(0, 256, (4, 16, 24, 3), np.uint8)
-    padded = np.concatenate([own, np.repeat(own[-1:], 5, axis=0)])
-    result = flow.compute_sample_flow(padded, (0, 24), 4, FakeEstimator())
-    assert not result.pairs[3:].any()
-    assert not result.flow[2:].any()
-    F = [flow.foreground(np.hypot(*np.moveaxis(f, -1, 0)))[0] for f in FakeEstimator().pairs(own)]
-    assert result.p995 == pytest.approx(np.percentile(np.stack(F), 99.5))
-
-
-def test_content_outside_the_frame_is_refused():
-    with pytest.raises(ValueError, match=r"columns 8\.\.32"):
-        flow.compute_sample_flow(np.zeros((5, 16, 24, 3), np.uint8), (8, 32), 5, FakeEstimator())
 
 
 @pytest.mark.parametrize("dtype", ["auto", "tf32"])

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
+import torch
 
 from faceloom.curation import run
 from faceloom.curation.execution import workers
@@ -68,9 +69,9 @@ class Estimator:
         CALLS["loaded"] += 1
         self.config = config.flow
 
-    def pairs(self, frames):
+    def split_pairs(self, frames, _faces):
         CALLS["flow"] += 1
-        return (frame[..., :2] / np.float32(self.config.iterations) for frame in frames[1:])
+        return ((torch.tensor(frame[::4, ::4, :2]) / self.config.iterations, None) for frame in frames[1:])
 
 
 @pytest.fixture(scope="module", autouse=True)
