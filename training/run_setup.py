@@ -164,11 +164,12 @@ class RunSetup:
     ) -> PortraitModel:
         """Build a stage's model with its initial weights and any LoRA adapter, for latents of size ``grid`` (h, w).
 
-        The model has a landmark guider if this stage or an earlier one draws its landmarks during training.
+        The model has a landmark guider if this stage or an earlier one draws its landmarks during training. The weights
+        of pretrained blocks stay in their files until the stage distributes them.
         """
         config = self.config
         has_guider = any(stage.landmarks == "rendered" for stage in config.stages[: stage_index + 1])
-        model = build_model(config.model, config.codec, grid, guider=has_guider, device=device)
+        model = build_model(config.model, config.codec, grid, guider=has_guider, device=device, maps_blocks=True)
         return add_adapter(model, config.lora, config.model.seed)
 
     def open_stage_data(self, stage_index: int) -> TrainingData:

@@ -162,8 +162,9 @@ def parallelize(
     compilation and sharding of each block, and then the rest of the model.
 
     Args:
-        model: Its blocks must be in ``model.transformer.transformer_blocks``. Its parameters must be fp32 and the same
-            on all ranks, and those to train must have ``requires_grad``.
+        model: Its blocks must be in ``model.transformer.transformer_blocks``. Its parameters must be the same on all
+            ranks, and those to train must have ``requires_grad``. They may be mapped from a file in any dtype. They are
+            then read one block at a time, so that the host never holds the whole model.
         dtype: The precision of the computation. With float32, everything is computed in fp32.
         trained: The names of the parameters that earlier stages trained. They stay in fp32, because bf16 could round
             away what they learned.
@@ -359,14 +360,19 @@ def _compute_checksum(tensor: Tensor) -> Tensor:
     return flat.view(torch.int64 if is_aligned else torch.uint8).sum(dtype=torch.int64)
 
 
+def _load_parameter(parameter: nn.Parameter, device: torch.device, dtype: torch.dtype) -> None:
+    """Replace a parameter's values with a copy on ``device`` in ``dtype``, which depends on no mapped file."""
+    parameter.data = parameter.data.to(device, dtype, copy=True)
+
+
 def _apply_ddp(model: nn.Module, world: World, dtype: torch.dtype, trained: Collection[str]) -> nn.Module:
     """Cast the frozen parameters that no stage has trained to ``dtype``, enable autocast, and wrap the model in DDP.
 
     In float32 there is no autocast, and a single rank gets no wrapper.
     """
     for name, parameter in model.named_parameters():
-        if not parameter.requires_grad and parameter_name(name) not in trained:
-            parameter.data = parameter.data.to(dtype)
+        is_ever_trained = parameter.requires_grad or parameter_name(name) in trained
+        _load_parameter(parameter, world.device, torch.float32 if is_ever_trained else dtype)
     if dtype != torch.float32:
         # Norm layers whose parameters were cast above then run in `dtype`, even under autocast.
         exempt_norms_from_autocast(model, dtype)
@@ -397,6 +403,8 @@ def _apply_fsdp(
     # Only the root casts its inputs. If the blocks did so too, the rotary position embedding would be rounded to bf16.
     block_precision = MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32, cast_forward_inputs=False)
     for block in blocks:
+        for parameter in block.parameters():
+            _load_parameter(parameter, world.device, torch.float32)
         fully_shard(block, mesh=mesh, mp_policy=block_precision)
     fully_shard(model, mesh=mesh, mp_policy=MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32))
     model.to(world.device)

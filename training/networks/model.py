@@ -155,6 +155,7 @@ def build_model(
     *,
     guider: bool,
     device: Literal["cpu", "meta"] = "cpu",
+    maps_blocks: bool = False,
 ) -> PortraitModel:
     """Build the model with its initial weights, in float32.
 
@@ -166,6 +167,8 @@ def build_model(
         grid: The height and width of the latents.
         guider: Whether to include the landmark guider.
         device: With ``meta``, only the structure is built, for which configuration files are enough.
+        maps_blocks: Leave the weights of pretrained transformer blocks in their files, mapped in the stored dtype, for
+            :func:`faceloom.training.distributed.parallel.parallelize` to load. They are 97% of CogVideoX-5B.
 
     Raises:
         UserError: If a checkpoint is missing or incomplete, or belongs to another model or another grid.
@@ -186,7 +189,7 @@ def build_model(
         # As after conversion from CogVideoX: landmarks have no effect until a stage learns to read them.
         nn.init.zeros_(transformer.patch_embed.proj.weight[:, CHANNELS : 2 * CHANNELS].data)
     if pipeline and device == "cpu":
-        _load_pipeline_weights(model, pipeline)
+        _load_pipeline_weights(model, pipeline, maps_blocks=maps_blocks)
     return model
 
 
@@ -283,8 +286,8 @@ def _make_transformer_kwargs(config: ModelConfig, pipeline: Path | None, grid: t
     return kwargs
 
 
-def _load_pipeline_weights(model: PortraitModel, pipeline: Path) -> None:
-    """Load a pipeline's weights into the model.
+def _load_pipeline_weights(model: PortraitModel, pipeline: Path, *, maps_blocks: bool) -> None:
+    """Load a pipeline's weights into the model in float32, or with ``maps_blocks`` map those of the transformer's blocks.
 
     The guider keeps its current weights, and so does the face projector if the pipeline has none.
     """
@@ -311,7 +314,10 @@ def _load_pipeline_weights(model: PortraitModel, pipeline: Path) -> None:
     if kind == "export":
         state.update((f"face.{name}", tensor) for name, tensor in Weights(projector_folder))
     check_fit(str(pipeline), _get_shapes(converted_meta_tensors | state), _get_shapes(model.state_dict()))
-    state.update(convert_tensor(name, tensor) for name, tensor in weights)
+    for stored_name, mapped in weights.iter_mapped():
+        stays_mapped = maps_blocks and stored_name.startswith("transformer_blocks.")
+        name, tensor = convert_tensor(stored_name, mapped if stays_mapped else mapped.to(torch.float32, copy=True))
+        state[name] = tensor
     model.load_state_dict(state, strict=True, assign=True)
 
 

@@ -134,10 +134,18 @@ class Weights:
         """Yield the name and a float32 copy of every tensor. Only one tensor at a time is in memory twice."""
         import torch
 
+        for name, tensor in self.iter_mapped():
+            yield name, tensor.to(torch.float32, copy=True)
+
+    def iter_mapped(self) -> Iterator[tuple[str, "Tensor"]]:
+        """Yield the name of every tensor, and the tensor in its stored dtype as a memory map of its file.
+
+        Such a tensor is read only when it is used, through the page cache that all processes of a machine share.
+        """
         for file in self._files:
             with self._open(file, "pt") as tensors:
                 for name in tensors.keys():  # noqa: SIM118
-                    yield name, tensors.get_tensor(name).to(torch.float32, copy=True)
+                    yield name, tensors.get_tensor(name)
 
     def _open(self, file: Path, framework: Literal["np", "pt"]) -> Any:
         """Open a safetensors file. Raise :class:`UserError` if it is missing or unreadable."""
