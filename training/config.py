@@ -160,6 +160,9 @@ class EncodeRunConfig(WorkersConfig):
     held_mib: int = Field(4096, ge=1)
     """Memory in MiB for latents that are being encoded or are waiting to be written. When it is full, the run finishes
     the blocks (groups of samples) that it has started before it starts another."""
+    compile: bool = Field(False, exclude_if=lambda compiles: not compiles)
+    """Compile the blocks of the VAE with ``torch.compile``. The first sample then takes minutes, unless an earlier run
+    has cached the result. The latents differ by rounding, as they do between devices."""
 
 
 class EncodeConfig(Section):
@@ -294,7 +297,8 @@ class ParallelConfig(Section):
     """Fraction of the free GPU memory that ``activation_checkpointing=auto`` may fill. The rest is reserved for NCCL,
     workspaces and fragmentation."""
     compile: bool = False
-    """Compile each block with ``torch.compile``. The first step then takes minutes, and later steps are faster."""
+    """Compile the blocks of the transformer and of the landmark guider with ``torch.compile``, and use fused AdamW. The
+    first step then takes minutes, unless an earlier run has cached the result. The weights differ by rounding."""
     init_timeout_s: float = Field(300.0, gt=0)
     """Seconds that the ranks wait for each other at the start."""
     wait_s: float = Field(3600.0, gt=0)

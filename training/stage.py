@@ -92,7 +92,7 @@ class Stage:
         self.model = parallelize(model, settings.parallel, self.config.strategy, world, self.dtype, self.trained, kept)
         self.model.train()
         self._parameters = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
-        self._optimizer = adamw(self._parameters, settings.optimizer)
+        self._optimizer = adamw(self._parameters, settings.optimizer, fused=settings.parallel.compile)
         self.ema = self._create_ema()
 
         # A frozen guider always gives the same latents for the same drawings, so they can be cached.
@@ -248,10 +248,13 @@ def check_patterns(stage: StageConfig, names: Sequence[str]) -> None:
             )
 
 
-def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.optim.AdamW:
+def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig, *, fused: bool = False) -> torch.optim.AdamW:
     """Create an AdamW optimizer, or its Muon subclass if ``config.muon`` is set.
 
     Set the learning rate before every step with :func:`set_learning_rate`.
+
+    Args:
+        fused: Whether AdamW updates in one kernel, which needs no temporary tensors and rounds differently.
     """
     if config.muon:
         return Muon(parameters, config)
@@ -261,7 +264,8 @@ def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.
         betas=config.betas,
         eps=config.eps,
         weight_decay=config.weight_decay,
-        foreach=True,
+        foreach=not fused,
+        fused=fused,
     )
 
 

@@ -36,6 +36,7 @@ from faceloom.training.batches.prepared import PreparedBatch
 from faceloom.training.checkpoint_files import Checkpoint
 from faceloom.training.checkpoints.disk_space import SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space
 from faceloom.training.checkpoints.store import INTERIM
+from faceloom.training.compilation import prepare_compiler
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.collective_errors import run_on_rank_zero
 from faceloom.training.distributed.failure_watch import FailureWatch
@@ -143,7 +144,7 @@ def _train_in_group(job: Job, world: World) -> bool:
         for root in filter(None, [*job.data, job.held_out]):
             run_on_rank_zero(world, partial(_refuse_unusable_data, job, root))
 
-        run = _TrainingRun(RunSetup(_fit_to_gpus(job, world), world), failure_watch)
+        run = _TrainingRun(RunSetup(_fit_to_gpus(_fit_to_compilers(job, world), world), world), failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
         return run.run_stages()
 
@@ -450,6 +451,19 @@ class _TrainingRun:
             world,
             kept_activations,
         )
+
+
+def _fit_to_compilers(job: Job, world: World) -> Job:
+    """Return the job without ``parallel.compile`` if any rank cannot compile. A collective call.
+
+    The ranks must agree, because compiled blocks need less memory, and all ranks follow one plan.
+    """
+    can_compile = torch.tensor(int(job.config.parallel.compile and prepare_compiler(world.device)))
+    dist.all_reduce(can_compile, dist.ReduceOp.MIN)
+    if can_compile or not job.config.parallel.compile:
+        return job
+    parallel = job.config.parallel.model_copy(update={"compile": False})
+    return replace(job, config=job.config.model_copy(update={"parallel": parallel}))
 
 
 def _fit_to_gpus(job: Job, world: World) -> Job:

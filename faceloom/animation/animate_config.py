@@ -36,6 +36,10 @@ class LoadConfig(Section):
     dtype: Literal["auto", "fp32"] = Field("auto", exclude_if=lambda dtype: dtype == "auto")
     """Precision of the transformer on a GPU. ``auto`` is bf16, or fp16 below compute capability 8.0, as on a T4 or V100.
     ``fp32`` takes twice the memory, and is for a model that overflows in fp16."""
+    compile: bool = Field(False, exclude_if=lambda compiles: not compiles)
+    """Compile the blocks of the transformer, the guider and the VAE with ``torch.compile``. The first video then takes
+    minutes longer, unless an earlier run has cached the result, so this is for ``--batch`` and the app. The videos differ
+    by rounding. With ``offload=blocks``, the transformer is not compiled."""
 
 
 class AnimateConfig(Section):

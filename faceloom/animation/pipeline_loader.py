@@ -17,6 +17,7 @@ from faceloom.errors import UserError
 from faceloom.host.gpu.device import torch_device
 from faceloom.host.gpu.old_gpus import is_old_gpu
 from faceloom.host.machine import memory_bytes
+from faceloom.training.compilation import prepare_compiler
 
 if TYPE_CHECKING:
     from faceloom.animation.pipeline import PortraitAnimationPipeline
@@ -59,6 +60,8 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
             pipeline.enable_model_cpu_offload()
         if plan.tiling:
             pipeline.enable_vae_tiling()
+        if config.compile and prepare_compiler(torch_device(config.device, "device")):
+            compile_pipeline(pipeline, with_transformer=plan.offload != "blocks")
     pipeline.set_progress_bar_config(disable=True)
     pipeline.memory = plan
     return pipeline
@@ -81,6 +84,15 @@ def plan_loading(found: CheckpointFiles, config: LoadConfig, gpu_share: float = 
     # GPUs below compute capability 8.0 have no fused attention for bf16, so they use fp16.
     dtype = "fp32" if config.dtype == "fp32" else "fp16" if is_old_gpu(device) else "bf16"
     return plan_memory(min(free_bytes, gpu_share * total_bytes), sizes, config.offload, config.tiling, dtype)
+
+
+def compile_pipeline(pipeline: "PortraitAnimationPipeline", *, with_transformer: bool = True) -> None:
+    """Make the blocks of the VAE, of the guider and optionally of the transformer run compiled."""
+    from faceloom.training.encoding.fused_vae import fuse_vae_blocks
+
+    fuse_vae_blocks(torch.nn.ModuleList([pipeline.vae, pipeline.guider]))
+    for block in pipeline.transformer.transformer_blocks if with_transformer else ():
+        block.compile(dynamic=False)
 
 
 def _offload_blocks(pipeline: "PortraitAnimationPipeline", device: str = "cuda") -> None:

@@ -37,6 +37,7 @@ from faceloom.training.distributed.meeting import choose_gloo_interface, meet_ra
 from faceloom.training.distributed.rank_counts import check_replicas
 from faceloom.training.distributed.selective import KeptActivations, apply_activation_checkpointing
 from faceloom.training.distributed.state import parameter_name
+from faceloom.training.encoding.fused_vae import fuse_vae_blocks
 
 Strategy = Literal["ddp", "fsdp"]
 
@@ -194,6 +195,7 @@ def parallelize(
         torch.compiler.reset()
         for block in blocks:
             block.compile(dynamic=False)
+        fuse_vae_blocks(model)
 
     if strategy == "ddp":
         return _apply_ddp(model, world, dtype, trained)

@@ -41,13 +41,22 @@ class Codec(Protocol):
         """Decode the float32 latents ``[16, F, h, w]`` of a video into uint8 frames ``[4F−3, 8h, 8w, 3]``."""
 
 
-def load_codec(config: CodecConfig) -> Codec:
-    """Create the codec that ``config`` names. Raise :class:`UserError` if its model is missing or cannot be loaded."""
+def load_codec(config: CodecConfig, *, compiles: bool = False) -> Codec:
+    """Create the codec that ``config`` names. Raise :class:`UserError` if its model is missing or cannot be loaded.
+
+    Args:
+        compiles: Whether to compile a VAE, which pays off only for many samples.
+    """
     if config.codec == "vae":
         from faceloom.training.encoding.vae import VaeCodec
 
         return VaeCodec(
-            config.vae_model, config.dtype, tiling=config.tiling, slicing=config.slicing, device=config.device
+            config.vae_model,
+            config.dtype,
+            tiling=config.tiling,
+            slicing=config.slicing,
+            device=config.device,
+            compiles=compiles,
         )
     from faceloom.training.encoding.pixels import PixelsCodec
 

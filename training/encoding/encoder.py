@@ -43,7 +43,7 @@ class SampleEncoder:
         self._root = location(root)
         self._render = config.landmarks
         self._layout = config.layout
-        self._codec = load_codec(config.codec)
+        self._codec = load_codec(config.codec, compiles=config.run.compile)
         if self._codec.fingerprint != codec:
             raise UserError(
                 f"the codec has fingerprint {self._codec.fingerprint[:12]} on this node but {codec[:12]} on the machine "

@@ -47,7 +47,11 @@ class VaeCodec:
         tiling: bool = False,
         slicing: bool = False,
         device: Device = "auto",
+        compiles: bool = False,
     ) -> None:
+        from faceloom.training.compilation import prepare_compiler
+        from faceloom.training.encoding.fused_vae import fuse_vae_blocks
+
         self.device = torch_device(device, "codec.device")
         if dtype == "bf16" and is_old_gpu(self.device):
             logging.getLogger(__name__).warning(
@@ -56,6 +60,8 @@ class VaeCodec:
             )
         self._config = read_config(model)
         self._vae = load_vae(model, dtype).to(self.device)
+        if compiles and prepare_compiler(self.device):
+            fuse_vae_blocks(self._vae)
         if tiling:
             self._vae.enable_tiling()
         if slicing:

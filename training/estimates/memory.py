@@ -66,6 +66,17 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
     return Activations(total_bytes, total_bytes - sum(bytes_per_block) + input_bytes + max(bytes_per_block))
 
 
+def trace_like_compiled(blocks: nn.ModuleList) -> None:
+    """Make blocks on the meta device keep the activations that they would keep under ``torch.compile``.
+
+    This backend has the compiler's own decompositions and its choice of what to recompute, but generates no code.
+    """
+    torch.compiler.reset()  # Only eight graphs of a function are compiled, including those of earlier stages.
+    for block in blocks:
+        # Compile only `forward`, so that the hooks which count the bytes are not traced.
+        block.forward = torch.compile(block.forward, backend="aot_eager_decomp_partition", dynamic=False)
+
+
 def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
     """Return the bytes that autograd keeps of ``encoder(pixels)`` on the meta device, not counting parameters."""
     return _SavedTensorCounter(encoder).count_saved_bytes(lambda: encoder(pixels)[0])

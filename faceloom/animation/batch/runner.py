@@ -138,7 +138,7 @@ def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[st
         mode="json",
         exclude={
             "batch": {"workers", "cpus", "gpus", "deadline_s", "wait_s"},
-            "load": {"device"},
+            "load": {"device", "compile"},
             "seed": True,
             "app": True,
         },
