@@ -1,11 +1,21 @@
 """Whether every GPU code path runs on this machine, how fast, and with the same results as on the CPU.
 
-    python -m bench.gpu [--json FILE] [--minutes 12] [--only TEXT] [--device cpu]
+    python -m bench.gpu [--json FILE] [--minutes 22] [--only TEXT] [--device cpu]
 
 All weights are random, so it needs no network or model files, only torch 2.11 or newer; a path that needs other packages
-names them. Each path runs small, then at full size: two blocks with the widths of CogVideoX-5B, and 49 frames of 480×720.
-``--device cpu`` runs only the small size. A failing path is one row with its error, and ``--json`` adds where it was
-raised.
+names them. Each path but the goals runs small, then at full size: two blocks with the widths of CogVideoX-5B, and 49
+frames of 480×720. ``--device cpu`` runs only the small size. A failing path is one row with its error, and ``--json`` adds
+where it was raised.
+
+- goal: each tuned path beside its baseline, in bfloat16 and with all 42 blocks. These run first, and ``--only goal`` runs
+  nothing else. The steps and the animation need a GPU of 40 GB or more.
+
+  - encoding a sample with ``run.compile``, against diffusers' ``vae.encode``;
+  - the guider's forward and backward pass, compiled, against diffusers' encoder;
+  - a step of ``motion`` and of ``lora`` with ``parallel.compile`` and the activations that fit, against diffusers' gradient
+    checkpointing;
+  - the flow of a sample with a build's settings, against torchvision's RAFT and NumPy;
+  - animating 48 frames in 10 steps with ``load.compile``, against diffusers' transformer and VAE.
 
 - RAFT: ``FlowEstimator``, with 4 and 16 frame pairs per batch.
 - VAE encodes: ``VaeCodec`` in bfloat16, whole and tiled.
@@ -26,6 +36,7 @@ raised.
 Columns:
 
 - first s, then s: the first call, including compilation, and later ones.
+- ratio, host ratio: the time and the CPU time, as fractions of the baseline's.
 - GiB, planned GiB: peak tensor memory, and what ``faceloom train --plan`` or ``faceloom animate`` expects.
 - MFU: the model's operations per second, as a share of the GPU's peak.
 - difference: the largest difference from float32 on the CPU, on a small image; for resuming, from the uninterrupted run;
@@ -41,7 +52,7 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
@@ -69,6 +80,10 @@ class Attempt:
 
 
 PATHS = (
+    *(
+        Attempt(f"goal: {name}", "bench.training.gpu_paths.goals", name)
+        for name in ("encode", "guider", "motion", "lora", "flow", "animate")
+    ),
     Attempt("RAFT, 4 pairs at once", "bench.training.gpu_paths.flow", "4"),
     Attempt("RAFT, 16 pairs at once", "bench.training.gpu_paths.flow", "16"),
     Attempt("VAE encodes", "bench.training.gpu_paths.encode"),
@@ -92,6 +107,8 @@ PATHS = (
 COLUMNS = {
     "first s": ("first_s", "{:.1f}"),
     "then s": ("seconds", "{:.3f}"),
+    "ratio": ("ratio", "{:.2f}"),
+    "host ratio": ("host_ratio", "{:.2f}"),
     "GiB": ("memory_gib", "{:.1f}"),
     "planned GiB": ("estimated_gib", "{:.1f}"),
     "MFU": ("mfu", "{:.1%}"),
@@ -104,19 +121,19 @@ def main() -> None:
     """Try all paths and print the table. Exits with 1 if one failed, and with 2 if there is no GPU."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write everything to FILE")
-    parser.add_argument("--minutes", type=float, default=12, help="for the whole (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=22, help="for the whole (default: %(default)s)")
     parser.add_argument("--only", default="", metavar="TEXT", help="only paths with TEXT in their name")
     parser.add_argument("--device", choices=("cuda", "cpu"), default="cuda")
     args = parser.parse_args()
     if args.device == "cpu":
         os.environ["CUDA_VISIBLE_DEVICES"] = ""
-    sizes = ("small", "full") if args.device == "cuda" else ("small",)
-    attempts = [
-        Attempt(each.path, each.module, each.argument, size)
-        for size in sizes
-        for each in PATHS
-        if args.only in each.path
-    ]
+    attempts = [each for each in PATHS if args.only in each.path]
+    if args.device == "cuda":
+        goals = [each for each in attempts if each.path.startswith("goal")]
+        checks = [each for each in attempts if each not in goals]
+        # A goal's small size would only spend time on compiling.
+        attempts = [*(replace(each, size="full") for each in goals), *checks]
+        attempts += [replace(each, size="full") for each in checks]
     if not attempts:
         parser.error(f"no path has {args.only!r} in its name; the paths are: {', '.join(each.path for each in PATHS)}")
     try:

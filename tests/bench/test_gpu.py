@@ -80,6 +80,14 @@ def test_a_choice_gives_the_plain_step_and_only_a_known_clip_spares_the_guider(n
     assert len(calls) == encodings, "of a plain step and two timed ones"
 
 
+@pytest.mark.parametrize("name", [each.argument for each in gpu.PATHS if each.module.endswith("goals")])
+def test_a_goal_is_timed_beside_its_baseline(name):
+    finding = Finding(name, "small")
+    importlib.import_module("bench.training.gpu_paths.goals").attempt(finding, "cpu", name)
+    assert finding.ratio == finding.seconds / finding.baseline_s > 0
+    assert f"{finding.ratio:.2f}" in gpu.table([finding])
+
+
 def test_a_merged_adapter_is_compared_with_the_one_that_was_trained():
     finding = Attempt("adapter", "bench.training.gpu_paths.adapter").finding()
     importlib.import_module("bench.training.gpu_paths.adapter").attempt(finding, "cpu", "")
@@ -109,7 +117,8 @@ def test_all_small_paths_work_on_the_cpu_and_are_in_the_table_and_the_file(tmp_p
     assert ended.returncode == 0, ended.stdout
     found = json.loads((tmp_path / "found.json").read_text())["paths"]
     assert [row["path"] for row in found] == [each.path for each in gpu.PATHS]
-    assert all(row["path"] in ended.stdout and row["seconds"] > 0 and row["difference"] < 1e-3 for row in found)
+    assert all(row["path"] in ended.stdout and row["seconds"] > 0 for row in found)
+    assert all(row["baseline_s"] or row["difference"] < 1e-3 for row in found)
 
 
 def test_a_result_that_differs_is_a_failure_and_so_is_one_that_is_not_a_number():

@@ -18,7 +18,7 @@ from faceloom.training.config import CodecConfig, ModelConfig
 from faceloom.training.diffusion.sampling import load_scheduler
 from faceloom.training.encoding.latents import CELL
 from faceloom.training.encoding.vae import load_vae
-from faceloom.training.networks.model import build_model, load_schedule_config
+from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 
 
 def attempt(found: Finding, device: str, offload: str) -> None:
@@ -41,6 +41,11 @@ def pipeline(size: Size, grid: tuple[int, int], vae: str, dtype: torch.dtype) ->
     """A pipeline for latents of ``grid``, on the CPU."""
     config = ModelConfig.model_validate({"init": "scratch", "scratch": size.scratch})
     model = build_model(config, CodecConfig(codec="vae", vae_model=vae), grid, guider=True).to(dtype).eval()
+    return assemble(model, config, size, vae)
+
+
+def assemble(model: PortraitModel, config: ModelConfig, size: Size, vae: str) -> PortraitAnimationPipeline:
+    """A pipeline around ``model``, with the VAE in the same precision."""
     assert model.guider is not None
     torch.manual_seed(0)
     siglip = SiglipVisionConfig(hidden_size=FACE_DIM, image_size=378, patch_size=14, **size.siglip)
@@ -49,7 +54,7 @@ def pipeline(size: Size, grid: tuple[int, int], vae: str, dtype: torch.dtype) ->
         face_projector=model.face,
         guider=model.guider,
         scheduler=load_scheduler(load_schedule_config(config)),
-        vae=load_vae(vae, "bf16" if dtype == torch.bfloat16 else "fp32"),
+        vae=load_vae(vae, "bf16" if model.transformer.dtype == torch.bfloat16 else "fp32"),
         image_encoder=SiglipVisionModel(siglip).eval(),
     )
 
@@ -75,8 +80,8 @@ def planned_gib(made: PortraitAnimationPipeline, offload: str) -> float:
     )
 
 
-def frames(made: PortraitAnimationPipeline, grid: tuple[int, int]) -> np.ndarray:
+def frames(made: PortraitAnimationPipeline, grid: tuple[int, int], steps: int = 2) -> np.ndarray:
     """The frames uint8 [48, H, W, 3] of one window."""
     drawings = moving(48, CELL * grid[0], CELL * grid[1])
     face = moving(1, FACE_SIZE, FACE_SIZE)[0]
-    return np.stack(list(made(drawings[0], face, drawings, drawings[-1], steps=2)))
+    return np.stack(list(made(drawings[0], face, drawings, drawings[-1], steps=steps)))

@@ -19,6 +19,11 @@ class Finding:
     """Seconds of the first call, with all that is compiled and loaded for it."""
     seconds: float | None = None
     """Median of the following calls."""
+    host_s: float | None = None
+    """Their mean CPU time, which includes a thread's busy waiting for the GPU."""
+    baseline_s: float | None = None
+    """``seconds`` of the baseline, if the path has one."""
+    baseline_host_s: float | None = None
     memory_gib: float | None = None
     """Most memory of the GPU that tensors took during these calls."""
     estimated_gib: float | None = None
@@ -31,6 +36,16 @@ class Finding:
     error: str | None = None
     trace: str | None = None
     """Where the error was raised."""
+
+    @property
+    def ratio(self) -> float | None:
+        """The time as a fraction of the baseline's."""
+        return self.seconds and self.baseline_s and self.seconds / self.baseline_s
+
+    @property
+    def host_ratio(self) -> float | None:
+        """The CPU time as a fraction of the baseline's."""
+        return self.host_s and self.baseline_host_s and self.host_s / self.baseline_host_s
 
 
 MOST_DIFFERENCE = 0.01
@@ -54,7 +69,10 @@ def measure(found: Finding, device: str, call: Callable[[], object]) -> None:
         torch.cuda.empty_cache()
         torch.cuda.reset_peak_memory_stats()
     found.first_s = timed()
-    found.seconds = statistics.median(timed() for _ in range(3 if found.size == "full" else 1))
+    num_calls = 3 if found.size == "full" else 1
+    host_began = time.process_time()
+    found.seconds = statistics.median(timed() for _ in range(num_calls))
+    found.host_s = (time.process_time() - host_began) / num_calls
     if device == "cuda":
         found.memory_gib = torch.cuda.max_memory_allocated() / 2**30
 
