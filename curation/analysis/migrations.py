@@ -31,9 +31,13 @@ def adopt_former_census(store: AnalysisStore, inputs: Sequence[object], config: 
 
 
 def adopt_former_panel(store: AnalysisStore, inputs: Sequence[object]) -> None:
-    """Adopt a panel for which the lines of a wall may have been taken for seams. Its key lacks the last input."""
+    """Adopt a panel for which the lines of a wall may have been taken for seams.
+
+    Its key lacks the last input, the faces that may cross a line, and may also lack the tag for patterned walls before it.
+    """
     if not store.footage:
         store.adopt(PANELS_TABLE, inputs, inputs[:-1])
+        store.adopt(PANELS_TABLE, inputs, inputs[:-2])
 
 
 def adopt_former_sightings(

@@ -212,9 +212,10 @@ class SegmentReader:
             With ``overlays.find``, the panel is narrowed to what the camera filmed, without the surroundings of an
             inset, or the blurred image that pads a video to another aspect ratio.
             """
+            face_boxes = [[found.box for found in frame_faces] for frame_faces in census_frames.faces]
 
             def find() -> tuple[Region, float]:
-                panel, edges = find_panel_before_wall(get_inset_finder(), face, others, content)
+                panel, edges = find_panel_before_wall(get_inset_finder(), face, others, content, face_boxes)
                 if camera_region_key:
                     panel = find_camera_region(edges, face, panel, content)
                 return panel, edges.support(face, panel)
@@ -222,7 +223,7 @@ class SegmentReader:
             # "own picture" marks results that were narrowed to the camera's image, and "no walls" those in which the
             # lines of a patterned wall, such as blinds, were not taken for seams.
             camera_region_key = ["own picture", 2] if config.overlays.find else []
-            panel_inputs = [frames_key, face, others, content, *camera_region_key, "no walls"]
+            panel_inputs = [frames_key, face, others, content, *camera_region_key, "no walls", face_boxes]
             adopt_former_panel(self.store, panel_inputs)
             return self.store.get(PANELS_TABLE, panel_inputs, find)
 
@@ -239,7 +240,8 @@ class SegmentReader:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
         adopt_former_census(self.store, inputs, config.census)
-        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable), locate_panel
+        census_frames = self.store.get(CENSUS_TABLE, inputs, scan, is_usable)
+        return census_frames, locate_panel
 
     def detect_conversion_errors(self, census_frames: CensusFrames, panel: Region | None = None) -> dict[str, float]:
         """Return the statistics that say whether a shot lies on its side or has red and blue swapped.

@@ -1,7 +1,7 @@
 """Find a picture-in-picture (an *inset*): a rectangle around the main face that is not the frame's own edge.
 
 The rectangle's sides are straight edges that stay in place over the *census* frames, the sparse frames on which faces
-are detected. ``panels.py``, ``walls.py`` and ``own_picture.py`` use the same static edges.
+are detected. ``panels.py``, ``walls.py``, ``crossings.py`` and ``own_picture.py`` use the same edges.
 """
 
 import itertools
@@ -51,8 +51,12 @@ class InsetFinder:
         """For each pixel, the number of frames with a vertical edge there, between one column and the next."""
         self.horizontal_edges: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a horizontal edge there, between one row and the next."""
+        self.vertical_steps: NDArray[np.int32] | None = None
+        """For each pixel, its difference from its left neighbour in grey levels, summed over the frames."""
         self.wall_lines: list[list[int]] = [[], []]
         """The columns and the rows whose edges ``walls.py`` has erased."""
+        self._packed_edges: list[np.ndarray] = []
+        """The masks of each frame's vertical and horizontal edges, at one bit per pixel."""
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
@@ -68,7 +72,15 @@ class InsetFinder:
         self.horizontal_edges = (
             horizontal_edges if self.horizontal_edges is None else self.horizontal_edges + horizontal_edges
         )
+        steps = _measure_steps(grey, 1).astype(np.int32)
+        self.vertical_steps = steps if self.vertical_steps is None else self.vertical_steps + steps
+        self._packed_edges.append(np.packbits(np.array([vertical_edges, horizontal_edges], bool), axis=-1))
         self.num_frames += 1
+
+    def get_frame_edges(self, index: int, axis: int) -> np.ndarray:
+        """Return the mask ``[h, w]`` of one frame's vertical (``axis`` 0) or horizontal (``axis`` 1) edges."""
+        assert self.grey is not None
+        return np.unpackbits(self._packed_edges[index][axis], axis=-1, count=self.grey.shape[1]).view(bool)
 
     def support(self, face: Box, content: Region) -> float:
         """Return how clearly a rectangle encloses ``face``, from 0 to 1.
@@ -123,10 +135,15 @@ class InsetFinder:
 
 def detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
     """Return a 0/1 mask of the edges in ``grey[h, w]`` between neighbouring columns (``axis`` 1) or rows (``axis`` 0)."""
-    shifted = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
-    steps = cv2.absdiff(grey, shifted)
+    steps = _measure_steps(grey, axis)
     mean_steps = cv2.boxFilter(steps, cv2.CV_32F, (_CONTRAST_WINDOW_PX, 1) if axis == 1 else (1, _CONTRAST_WINDOW_PX))
     return np.asarray((steps >= _MIN_STEP_LEVELS) & (steps >= _MIN_CONTRAST * mean_steps)).astype(np.int32)
+
+
+def _measure_steps(grey: np.ndarray, axis: int) -> np.ndarray:
+    """Return how much each pixel differs from that in the previous column (``axis`` 1) or row (``axis`` 0)."""
+    shifted = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
+    return np.asarray(cv2.absdiff(grey, shifted))
 
 
 def find_candidate_lines(lines: NDArray[np.int64], positions: range, start: int, stop: int) -> list[int]:

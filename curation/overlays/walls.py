@@ -16,6 +16,7 @@ import numpy as np
 import scipy
 
 from faceloom.curation.frames.regions import is_inside
+from faceloom.curation.overlays.crossings import find_crossed_lines
 from faceloom.curation.overlays.insets import MIN_EDGE_FRAME_FRACTION, InsetFinder
 from faceloom.curation.overlays.panels import MAX_GUTTER_FRACTION, MIN_LIKELY_SUPPORT, MIN_SUPPORT, find_panel
 from faceloom.landmarks.landmarker import Box, Region
@@ -60,27 +61,35 @@ _MAX_END_SPACINGS = 1.5
 
 
 def find_panel_before_wall(
-    edges: InsetFinder, face: Box, other_faces: Sequence[Box], content: Region
+    edges: InsetFinder, face: Box, other_faces: Sequence[Box], content: Region, face_boxes: Sequence[Sequence[Box]] = ()
 ) -> tuple[Region, InsetFinder]:
-    """Find the panel around ``face`` like :func:`find_panel`, but never split along the lines of a patterned wall.
+    """Find the panel around ``face`` like :func:`find_panel`, but never split along the lines of a wall.
+
+    These are the lines of a pattern, and those that pass behind a person.
+
+    Args:
+        face_boxes: All faces of each frame that ``edges`` has seen, in source px.
 
     Returns:
         The panel, and a copy of ``edges`` without the lines of the wall that the panel shows.
     """
     # A pattern in another panel, such as a table on a slide, may be in line with a seam of this one and hide it. So the
     # lines are judged anew after each split.
-    erase = cache(partial(_erase_wall_lines, edges, face, other_faces))
+    erase = cache(partial(_erase_wall_lines, edges, face, other_faces, face_boxes))
     panel = find_panel(edges, face, other_faces, content, erase)
     return panel, erase(panel)
 
 
-def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box], region: Region) -> InsetFinder:
-    """Return a copy of ``edges`` without the lines that belong to a patterned wall.
+def _erase_wall_lines(
+    edges: InsetFinder, face: Box, other_faces: Sequence[Box], face_boxes: Sequence[Sequence[Box]], region: Region
+) -> InsetFinder:
+    """Return a copy of ``edges`` without the lines that belong to a patterned wall, or pass behind a person.
 
     Args:
         edges: Holds the static edges of the shot.
         face: The face whose panel is wanted, in source px.
         other_faces: The other faces, in source px.
+        face_boxes: All faces of each frame, in source px.
         region: The part of the frame to search, in source px.
     """
     if edges.vertical_edges is None or edges.horizontal_edges is None or edges.colour is None:
@@ -88,8 +97,8 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
     x, y, width, height = (round(value * edges.scale) for value in region)
     inside = np.s_[y : y + height, x : x + width]
     face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * edges.scale - [[x], [y]]
-    source_centres = [box.centre for box in other_faces if is_inside(box, region)]
-    other_centres = np.reshape(source_centres, (-1, 2)) * edges.scale - [x, y]
+    faces_inside = [box for box in other_faces if is_inside(box, region)]
+    other_centres = np.reshape([box.centre for box in faces_inside], (-1, 2)) * edges.scale - [x, y]
     max_gutter_px = MAX_GUTTER_FRACTION * edges.colour.shape[1]
 
     erased = copy.copy(edges)
@@ -108,7 +117,8 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
             other_centres[:, axis],
             max_gutter_px,
         )
-        positions = lines.find_wall_positions()
+        crossed_positions = find_crossed_lines(edges, [face, *faces_inside], face_boxes, region, axis)
+        positions = np.union1d(lines.find_wall_positions(), crossed_positions)
         edge_counts[positions] = 0
         erased.wall_lines[axis] = (positions + (x, y)[axis]).tolist()
     return erased

@@ -110,7 +110,7 @@ def test_its_skipped_span_is_read_without_the_footage(run, answers):
     assert re.search(r"0:03\.2 to 0:11\.2 .*no_face", done(run("explain", DATASET, "leaving.mp4")))
 
 
-def test_reuse_computes_no_analysis_but_the_fixed_backlight_and_lips(run, answers, monkeypatch, task_file):
+def test_reuse_computes_no_analysis_but_the_fixed_backlight_lips_and_panels(run, answers, monkeypatch, task_file):
     """The keys of the analysis hash the names of settings and of dataclass fields, so renaming one loses stored work."""
     computed = []
     get = AnalysisStore.get
@@ -131,10 +131,10 @@ def test_reuse_computes_no_analysis_but_the_fixed_backlight_and_lips(run, answer
 
     analysis, released = (read_analysis(dataset, answers) for dataset in (Path("again/dataset"), DATASET))
     lights, released_lights = pop_backlight(analysis), pop_backlight(released)
-    # The faces are tracked again, and the results of measures are keyed by the landmarks.
-    renewed = {"tracks", "measures"}
+    # The panels are found and the faces are tracked again, and the results of measures are keyed by the landmarks.
+    renewed = {"panels", "tracks", "measures"}
     measures = {row["measure"] for (_, name), rows in released.items() if name == "measures" for row in rows}
-    assert {"tracks", "backlight"} <= set(computed) <= {"tracks", "backlight", *measures}
+    assert {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", *measures}
     assert computed.count("backlight") == len(released_lights)
     assert analysis.keys() == released.keys()
     for (video, name), rows in analysis.items():

@@ -163,7 +163,7 @@ def test_its_takes_are_intact_and_their_commands_change_nothing(run):
     assert (DatasetRecord.load(DATASET), read_stored(".")) == before
 
 
-def test_reuse_computes_no_analysis_and_cuts_the_same_takes(run, monkeypatch, task_file):
+def test_reuse_computes_only_the_panels_and_cuts_the_same_takes(run, monkeypatch, task_file):
     """The keys of the analysis hash the names of settings and of dataclass fields, so renaming one loses stored work."""
     computed = []
     get = AnalysisStore.get
@@ -183,7 +183,7 @@ def test_reuse_computes_no_analysis_and_cuts_the_same_takes(run, monkeypatch, ta
     done(run(*TAKES, "--out", "again", "--reuse", "takes"))
 
     # That release stored no turns, and did not keep listeners apart in takes.
-    assert set(computed) <= {"speaker", "sound"}
+    assert {"panels"} <= set(computed) <= {"panels", "speaker", "sound"}
     made, released = (
         {path.name: len(read_frames(path)) for path in Path(build).glob("export/clips/*.mp4")}
         for build in ("again", "takes")

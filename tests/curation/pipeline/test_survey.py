@@ -212,7 +212,7 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
     monkeypatch.setattr(
         "faceloom.curation.analysis.segment_reader.find_panel_before_wall",
-        lambda edges, _face, _others, content: (content, edges),
+        lambda edges, _face, _others, content, _boxes: (content, edges),
     )
     ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
     assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
