@@ -34,6 +34,12 @@ the start and end time of each cut, taken from the stored analysis.
 """
 JUMP_CUT_TIMES_KEY = "jump_cuts_s"
 """An optional key with the start times of those of a stretch's cuts that are jump cuts."""
+PANEL_RULES = frozenset({"face_outside", "face_too_large", "head_cut_off", "off_centre", "padding", "upscale"})
+"""The rules that footage can fail because the crop must stay within a panel of a split screen."""
+PANEL_KEY = "panel_xywh"
+"""An optional key of a stretch that one of these rules rejected. It holds the person's panel, in source px."""
+SEAM_KEY = "seam"
+"""An optional key with the side of that panel that cuts off the face: ``left``, ``top``, ``right`` or ``bottom``."""
 
 _LABELS = {
     LEFTOVER_REASON: "too short for another sample",
@@ -82,9 +88,10 @@ def describe_stretch_outcome(stretch: Mapping[str, Any], config: "CurationConfig
 
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # A ledger may name an unknown rule.
-            return _describe_too_short(stretch, config) or in_words(
+            reason = _describe_too_short(stretch, config) or in_words(
                 rule, stretch["value"], stretch["threshold"], config
             )
+            return reason + _describe_panel(stretch)
     if rule == LEFTOVER_REASON and (cuts_s := stretch.get(CUT_TIMES_KEY)):
         cuts_text = _list_cuts(cuts_s, stretch.get(JUMP_CUT_TIMES_KEY, ()))
         return f"{_UNUSED_EXPLANATIONS[rule]}, and a sample cannot span {cuts_text}"
@@ -113,6 +120,17 @@ def describe_rejection(row: Mapping[str, Any], config: "CurationConfig | None") 
     from faceloom.curation.rules.reasons import in_words
 
     return in_words(row["rule"], row["value"], row["threshold"], config)
+
+
+def _describe_panel(stretch: Mapping[str, Any]) -> str:
+    """Return a clause on the panel to which a stretch's crop was confined, or "" if the stretch names none."""
+    if not (panel := stretch.get(PANEL_KEY)):
+        return ""
+    x, y, width, height = panel
+    panel_text = f"the person's panel of a split screen ({width}×{height} px at x={x}, y={y})"
+    if side := stretch.get(SEAM_KEY):
+        return f", because the {side} border of {panel_text} cuts it off"
+    return f"; the crop must stay within {panel_text}"
 
 
 def _describe_too_short(stretch: Mapping[str, Any], config: "CurationConfig | None") -> str | None:

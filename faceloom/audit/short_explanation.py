@@ -18,7 +18,7 @@ from rich.text import Text
 from faceloom.audit.explain import RowExplanation, name_source, span
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
-from faceloom.curation.accounting.words import describe_stretch_outcome, label_outcome
+from faceloom.curation.accounting.words import SEAM_KEY, describe_stretch_outcome, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in, statistics_in
@@ -93,7 +93,7 @@ def render_short_explanation(
         yield Text(f"excluded from exports and training: {left_out_reason}")
 
     # Advise on the rejections. Watermarks share the rule `overlay` with captions and logos, but have their own setting,
-    # so their stretches are set apart.
+    # so their stretches are set apart. No setting brings back the part of a face that a seam has cut off.
     rejected_stretches = [
         stretch for stretch in story.stretches if stretch["outcome"] == "rejected" and stretch["value"] is not None
     ]
@@ -106,7 +106,11 @@ def render_short_explanation(
         yield from map(
             Text,
             _iter_advice(
-                [stretch for stretch in rejected_stretches if stretch not in watermarked_stretches],
+                [
+                    stretch
+                    for stretch in rejected_stretches
+                    if stretch not in watermarked_stretches and SEAM_KEY not in stretch
+                ],
                 config,
                 advise_check,
                 bool(watermarked_stretches),
