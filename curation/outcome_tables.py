@@ -35,8 +35,11 @@ def outcome_counts(ledger: pa.Table) -> list[tuple[str, str, int]]:
     return sorted(rows, key=lambda row: (outcome_rank[row[0]], -row[2], row[1]))
 
 
-def outcome_table(ledger: pa.Table) -> Table:
-    """Return a table that counts the videos, and their further windows if there are any, by outcome and rule or error."""
+def outcome_table(ledger: pa.Table, *, has_segments: bool = False) -> Table:
+    """Return a table that counts the videos, and their further windows if there are any, by outcome and rule or error.
+
+    Each segment of a long video has its own outcome, so with ``has_segments`` the heading says that they are counted.
+    """
     clip_counts = outcome_counts(manifest_rows(ledger))
     row_counts = outcome_counts(ledger)
     clips_by_reason = {(outcome, reason): count for outcome, reason, count in clip_counts}
@@ -45,7 +48,8 @@ def outcome_table(ledger: pa.Table) -> Table:
     for column in ("outcome", "filter or error"):
         table.add_column(column)
     has_further_windows = len(ledger) > sum(clips_by_reason.values())
-    for column in ("videos", "additional samples") if has_further_windows else ("videos",):
+    heading = "videos or segments" if has_segments else "videos"
+    for column in (heading, "additional samples") if has_further_windows else (heading,):
         table.add_column(column, justify="right")
     for outcome, reason, count in row_counts:
         num_clips = clips_by_reason.get((outcome, reason), 0)

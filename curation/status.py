@@ -65,7 +65,7 @@ class Status:
     blocks: int
     """The number of committed blocks."""
     drivers: tuple[LeaseObservation, ...]
-    _surveyed: tuple[LedgerTable, SourceBatchIndex] | None = field(default=None, repr=False, compare=False)
+    _surveyed: tuple[LedgerTable, SourceBatchIndex] = field(repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
     _jobs: tuple[JobStatus, ...] = ()
     """The commands that have not finished."""
@@ -74,6 +74,28 @@ class Status:
     def clips_decided(self) -> int:
         """The number of manifest entries in committed blocks, including photos."""
         return len(self._select_clip_rows(self.ledger))
+
+    @property
+    def has_segments(self) -> bool:
+        """Whether some video is several of the processed entries."""
+        return not self.record.repacked and self._count_sources() < self.clips_decided
+
+    def _count_sources(self) -> int:
+        """Return the number of videos and photos with a row in the ledger."""
+        return len(self._surveyed[1])
+
+    def _describe_progress(self) -> str:
+        """Say how many videos are processed, as in ``2 of 6 videos processed``."""
+        nouns = ("photo", "videos and photos") if self._photo_counts else ("video",)
+        num_sources = self._count_sources()
+        if self.clips_decided >= self._clips:
+            return f"{num_sources} of {pluralize(num_sources, *nouns)} processed"
+
+        # The record counts entries. If blocks were sized by duration, the remaining entries may be segments, of an
+        # unknown number of videos.
+        if self.record.manifest.sizes or self.has_segments:
+            return f"{pluralize(num_sources, *nouns)} processed or begun"
+        return f"{num_sources} of {pluralize(self._clips, *nouns)} processed"
 
     @property
     def samples(self) -> int:
@@ -92,7 +114,7 @@ class Status:
 
     @cached_property
     def _clips(self) -> int:
-        """The total number of videos, processed or not, without those that were replaced."""
+        """The total number of manifest entries, processed or not, without those that were replaced."""
         return self.record.manifest.clips - ReplacedRows(self.dataset, self.record).count_clips()
 
     @property
@@ -156,15 +178,7 @@ class Status:
         """Return the status as lines of text, without the table of outcomes."""
         manifest = self.record.manifest
         state = summarise_jobs(self._jobs)["state"]
-        total_text = (
-            pluralize(self._clips, "photo", "videos and photos")
-            if self._photo_counts
-            else pluralize(self._clips, "video")
-        )
-        lines = [
-            f"{self.dataset}: {self.clips_decided} of {total_text} processed, {pluralize(self.samples, 'sample')}; "
-            f"{state}"
-        ]
+        lines = [f"{self.dataset}: {self._describe_progress()}, {pluralize(self.samples, 'sample')}; {state}"]
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
             lines.append(f"blocks of videos: {self.blocks} of {manifest.blocks} saved")

@@ -271,7 +271,7 @@ def status(
     # duration of the processed footage by outcome.
     if dataset_status.blocks:
         if len(videos := dataset_status.videos):
-            console.print(outcome_table(videos))
+            console.print(outcome_table(videos, has_segments=dataset_status.has_segments))
         if "failed" in dataset_status.ledger["outcome"].unique().to_pylist():
             console.print(
                 "to retry the failed videos, run `build` or `curate` again with --retry-failed", soft_wrap=True

@@ -161,3 +161,16 @@ def test_it_tells_what_the_export_of_a_build_waits_for(tmp_path: Path) -> None:
     record_of(6, blocks=3, complete=False).save(tmp_path / "dataset")
     leave(tmp_path / "export", replace(Holder.this_process("export"), waiting=("waiting for 3 nodes",)))
     assert status_of(tmp_path).lines()[-1] == "  waiting for 3 nodes"
+
+
+def test_the_segments_of_a_long_video_count_as_one_video(tmp_path: Path, run: Run) -> None:
+    segments = [Clip("set", "long.mp4", "/long.mp4", t0_s=t0_s, t1_s=t0_s + 60) for t0_s in (0, 60, 120)]
+    decisions = [Decision(clip, Rejected("motion", 0.2, 1.0)) for clip in [*segments, Clip("set", "b.mp4", "/b.mp4")]]
+    record_of(4, blocks=2, complete=False).save(tmp_path)
+    write_fragment(tmp_path, 0, decisions[:2], "run")
+    assert ": 1 video processed or begun, 0 samples" in status_of(tmp_path).lines()[0]
+
+    write_fragment(tmp_path, 1, decisions[2:], "run")
+    shown = run("status", tmp_path)[1]
+    assert "2 of 2 videos processed" in shown
+    assert "videos or segments" in shown

@@ -62,4 +62,4 @@ def test_a_dataset_with_several_samples_a_clip_is_whole_and_is_read(dataset: Pat
     assert len({samples[i]["meta.json"]["clip_id"] for i in range(len(samples))}) == 3
     repack(dataset, tmp_path / "further", 256, where="of_clip IS NOT NULL")
     assert verify(tmp_path / "further") == []
-    assert "2 of 2 videos processed, 2 samples" in faceloom("status", tmp_path / "further").stdout
+    assert "1 of 1 video processed, 2 samples" in faceloom("status", tmp_path / "further").stdout
