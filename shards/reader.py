@@ -34,10 +34,8 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host.system import WINDOWS
 from faceloom.shards.cache import FetchError, ShardCache
-from faceloom.shards.contents.table import Scope
 from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
-from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
 from faceloom.shards.plan import draw_numbers
@@ -75,24 +73,11 @@ _AFTER_FORK_LOCK = threading.Lock()
 """Lets one thread reset a dataset's open files after a fork. The child gets this lock in the released state."""
 if not WINDOWS:
     os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]  # noqa: SLF001
-_CHAIN_SEPARATOR = "::"
-"""Joins the parts of a chained URL, which only fsspec itself can read."""
 _MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 """The field of the added flow layer with the values that replace those about flow in ``meta.json``."""
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", *EXTENSION_BY_DTYPE)}
-
-
-def _find_skipped_samples(join: Join, scope: Scope) -> dict[int, str]:
-    """Return the samples that a new reader skips, as sorted ids with spaces between them, by block."""
-    # The tables cannot be read through a chained URL, but this scope needs none unless samples were dropped or replaced.
-    files = join.files
-    if _CHAIN_SEPARATOR in files.root and scope == "not_dropped" and not (join.is_revised or files.may_be_reviewed()):
-        refuse_unfinished_build(files.root, join.checksum)
-        return {}
-    (usable,) = find_usable_samples([location(files.root)], scope)
-    return group_ids_by_block(usable.left_out)
 
 
 class ShardedDataset:
@@ -112,7 +97,7 @@ class ShardedDataset:
     most ``OPEN_SHARDS`` shards at a time.
 
     Args:
-        root: A folder or, with a ``cache``, any fsspec URL.
+        root: A folder or, with a ``cache``, a URL.
         fields: Field names from the schema. Those of other layers than the base have the layer in front, as in
             ``latents/video_moments.safetensors``. An array of a user's layer is named as in ``speech.features``.
         expect: Maps a layer to the fingerprint that it must have. For ``base``, this is the fingerprint of its
@@ -173,7 +158,8 @@ class ShardedDataset:
             files.root, join.base, last_checksum=join.checksum, gaps=join.gaps, checked_at=loaded_at, cache=cache
         )
         if saved_skips is None:
-            skipped_ids = _find_skipped_samples(join, "not_dropped" if leave_out is False else "training")
+            (usable,) = find_usable_samples([location(files.root)], "not_dropped" if leave_out is False else "training")
+            skipped_ids = group_ids_by_block(usable.left_out)
         else:
             skipped_ids = skipped.restore_skipped_samples(join, saved_skips, leave_out=bool(leave_out))
         self.join = join.without(skipped_ids)

@@ -89,7 +89,7 @@ class LeftOutSamples:
             _open_distinct(job.data),
             held_out=None if root is None else HeldOutSamples(root, job.data, split),
             others=[] if split or root is None else [root],
-            searches_buckets=True,
+            is_thorough=True,
         )
         train_skipped: SkippedSamples = {}
         notes = []
@@ -128,7 +128,7 @@ def _list_skipped(usable: UsableSamples, also_skipped: SkippedSamples) -> Skippe
 def _find_validation_skips(job: Job, root: Path, split: InPlaceSplit | None = None) -> SkippedSamples:
     """Return the samples that validation skips in the dataset ``root``, of which it may get only one side of a split."""
     others = [other for other in job.data if other != root]
-    (usable,) = find_usable_samples(_open_distinct([root]), others=others, searches_buckets=True)
+    (usable,) = find_usable_samples(_open_distinct([root]), others=others, is_thorough=True)
     return _list_skipped(usable, split.held_out if split else {})
 
 

@@ -47,9 +47,10 @@ from faceloom.shards.catalogue.ledger_reader import LEDGER_CATALOGUE_TABLE, read
 from faceloom.shards.catalogue.offload import offload_if_large
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
 from faceloom.shards.contents.kinds import CARD_NAME, SHARDS_CARD_NAME
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
 from faceloom.shards.decisions.decisions import read_decisions
-from faceloom.shards.decisions.left_out import read_barred, read_left_out, summarise_reasons
+from faceloom.shards.decisions.left_out import summarise_reasons
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.format.inventory import has_file, read_dataset_file
 from faceloom.shards.format.leases import lease_for_writing
@@ -294,9 +295,7 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
         ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(totals["samples"], size_gb, *model_cells)]
     )
 
-    # ``read_barred`` returns the samples that were replaced or dropped, for example by a reviewer. ``read_left_out``
-    # adds the others that training does not use.
-    left_out = read_left_out(root, blocks, read_barred(root, blocks, replaced_rows), replaced_rows)
+    left_out = SampleTable(root, record, blocks=blocks, checks_files=False).read_left_out()
     yield _choose_example(root, record, left_out)
     if record.runs:
         versions = ", ".join(dict.fromkeys([record.begun_by, *(run.version for run in record.runs)]))

@@ -29,8 +29,8 @@ from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
 from faceloom.shards.decisions.trims import find_renamed_samples
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
-from faceloom.splits.overlap import SampleSet
 from faceloom.splits.people_needed import MAX_HELD_OUT_FRACTION
+from faceloom.splits.sample_set import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
 
 _SIDE_NAMES = {TRAINING_SIDE: ExportSide.TRAINING, HELD_OUT_SIDE: ExportSide.VALIDATION}

@@ -34,6 +34,7 @@ from faceloom.duplicates.groups import (
     read_kept_tracks,
 )
 from faceloom.duplicates.people import cluster_embeddings
+from faceloom.duplicates.ranking import rank_tracks, sort_by_id
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.dataset_path import find_dataset
@@ -73,8 +74,7 @@ class Relations:
 def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> Relations:
     """Find the copies and the people among the tracks of the datasets ``roots``, and store the result in each dataset.
 
-    Among copies, the best track is the one with the largest face, in steps of half an octave. Ties go to the highest
-    frame rate, then the most samples, and then the sharpest face. Tracks may show the same person if they are copies,
+    Among copies, the best track is the first of :func:`rank_tracks`. Tracks may show the same person if they are copies,
     share a person's name or a source, or if their face embeddings have a cosine similarity of at least
     ``min_similarity``. Videos of two datasets that have the same name are one source only if their bytes are equal too.
 
@@ -144,18 +144,13 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     )
 
 
-def _sort_by_id(tracks: pa.Table) -> npt.NDArray[np.int64]:
-    """Return the indices that sort tracks by id and then by source, which does not depend on the order of the datasets."""
-    return np.asarray(pc.sort_indices(tracks, [("clip_id", "ascending"), ("source", "ascending")]), np.int64)
-
-
 def _name_groups(tracks: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
     """Return a distinct name for each group number, which normally is the smallest id among the group's tracks.
 
     If tracks of different videos have the same id and would both name their groups, each group gets a hash of that id
     and its source instead.
     """
-    id_order = _sort_by_id(tracks)
+    id_order = sort_by_id(tracks)
     _, first_in_group = np.unique(group[id_order], return_index=True)
     first_tracks = tracks.select(["clip_id", "source"]).take(id_order[first_in_group])
     names = first_tracks["clip_id"].combine_chunks()
@@ -170,20 +165,7 @@ def _name_groups(tracks: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
 
 def _find_better_copies(tracks: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
     """Return, for each track, the index of the better track of which it is a copy, or -1."""
-    # Rank the tracks. ``lexsort`` sorts by its last key first, and the keys are negated so that larger is better. Face
-    # size is rounded to half octaves, and the id breaks the remaining ties.
-    face_px = np.nan_to_num(tracks["face_px"].to_numpy(), nan=1.0)
-    best_first = np.lexsort(
-        (
-            np.argsort(_sort_by_id(tracks)),
-            -np.nan_to_num(tracks["sharpness"].to_numpy()),
-            -tracks["samples"].to_numpy(),
-            -np.round(np.nan_to_num(tracks["fps"].to_numpy())),
-            -np.round(2 * np.log2(np.maximum(face_px, 1.0))),
-        )
-    )
-    rank = np.empty(len(best_first), np.int64)
-    rank[best_first] = np.arange(len(best_first))
+    rank = rank_tracks(tracks)
 
     # For each link, find which fraction of the worse track the better one also shows.
     worse_by_track: dict[int, list[int]] = {}

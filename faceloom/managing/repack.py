@@ -159,7 +159,11 @@ def repack(
     sample_table = SampleTable(dataset, record)
     # `open_source` has already checked the dataset as a whole.
     (usable,) = find_usable_samples(
-        [sample_table], "training" if scope == "training" else "not_dropped", work="update", where=where
+        [sample_table],
+        "training" if scope == "training" else "not_dropped",
+        work="update",
+        where=where,
+        is_thorough=True,
     )
     held_out = None
     notes: tuple[str, ...] = ()
@@ -364,13 +368,12 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
 
 
 def _select_rows(usable: UsableSamples, base: StoredLayer) -> npt.NDArray[np.int64]:
-    """Return the ascending indices of the rows of ``base`` that meet the condition and were not taken down.
+    """Return the ascending indices of the rows of ``base`` that meet the condition.
 
     Raises:
         UserError: If the condition is invalid, or no row is left.
     """
-    # The samples of a takedown are present only if somebody has put old files back.
-    is_selected = ~usable.table.taken_down.rows(base.rows)
+    is_selected = np.ones(len(base.rows), bool)
     where = usable.where
     if usable.matching_ids is not None:
         is_selected &= pc.is_in(base.rows["clip_id"], usable.matching_ids).to_numpy()

@@ -9,6 +9,8 @@ samples of each ``(frames, height, width)`` shape.
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -17,8 +19,10 @@ import pyarrow as pa
 from faceloom.curation.audio.clip_speech import SPEECH_KEYS
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
+from faceloom.lineage.originals import UNREADABLE
 from faceloom.reading.dataset import Dataset, NothingFound
 from faceloom.reading.export_table import ExportTable
+from faceloom.reading.exported_dataset import find_exported_dataset
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.cache import ShardCache, shared_cache
@@ -28,6 +32,7 @@ from faceloom.shards.format.dataset_path import is_build, lacks_file
 from faceloom.shards.query.vocabulary import Vocabulary
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
+from faceloom.usable.samples import ExportedClips
 
 if TYPE_CHECKING:
     from faceloom.reading.sample_dataset import SampleDataset
@@ -66,6 +71,8 @@ class ExportDataset(Dataset):
 
     vocabulary_in_mix: Vocabulary | None = None
     """Set by a mix, on a copy that serves one call: what the condition may name in any member."""
+    excluded_in_mix: pa.ChunkedArray | None = None
+    """Set likewise: the ids of the clips that the other members exclude or supply, or None if there are none."""
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
@@ -75,13 +82,15 @@ class ExportDataset(Dataset):
 
     def count(self, scope: Scope = "training") -> int:
         """Return the number of samples in the export."""
+        if self.excluded_in_mix is not None:
+            return len(self.samples("clip_id", scope=scope))
         return sum(shard.samples for shard in self.read_shard_list(scope).shards)
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples`, in the order in which :meth:`torch` indexes the samples."""
-        table = ExportTable(self.path, self.read_shard_list(scope), self.vocabulary_in_mix)
+        table = ExportTable(self.path, self.read_shard_list(scope), self.vocabulary_in_mix, self.excluded_in_mix)
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
@@ -132,17 +141,21 @@ class ExportDataset(Dataset):
             from faceloom.reading.export_reader import ExportShardReader, ShardRun, restore_shard_runs
             from faceloom.reading.sample_dataset import SampleDataset
 
-        table = ExportTable(self.path, shard_list := self.read_shard_list(scope), self.vocabulary_in_mix)
+        table = ExportTable(
+            self.path, shard_list := self.read_shard_list(scope), self.vocabulary_in_mix, self.excluded_in_mix
+        )
 
         # A `ShardRun` lists the selected samples of one shape in one tar. None selects all samples, and an empty list
         # selects none.
         runs = restore_shard_runs(state) if state else None
-        if not state and where is not None:
+        if not state and (where is not None or self.excluded_in_mix is not None):
             runs = [ShardRun(*run_fields) for run_fields in table.iter_shard_runs(where)]
         if not state and (runs == [] or not shard_list.shards):
-            raise NothingFound(
-                f"{self.path} has no samples to read" + f": none satisfies the condition: {where}" * bool(where)
+            reasons = [f"none satisfies the condition: {where}"] if where else []
+            reasons += (
+                [] if self.excluded_in_mix is None else ["other datasets of the mix exclude or supply its footage"]
             )
+            raise NothingFound(f"{self.path} has no samples to read" + f": {', or '.join(reasons)}" * bool(reasons))
 
         # Listing the keys of `meta.json` reads a shard, so do it only if a requested field is not a stored one.
         stored_names = {"audio", *shard_list.fields, *(name.partition(".")[0] for name in shard_list.fields)}
@@ -160,6 +173,24 @@ class ExportDataset(Dataset):
                 "start a new run"
             )
         return SampleDataset(reader, reader.shapes, decoder)
+
+    def find_clips(self, candidates: Sequence[Path]) -> ExportedClips | None:
+        """Describe the export for the comparison with the other members of a mix.
+
+        Args:
+            candidates: Datasets from which it may have been made, besides those in the folders around it.
+
+        Returns:
+            None if its dataset cannot be found or read.
+        """
+        shard_list = self.read_shard_list()
+        with suppress(*UNREADABLE):
+            if table := find_exported_dataset(self.path, candidates):
+                read_clips = partial(
+                    ExportTable(self.path, shard_list).read, ["clip_id", "frames", "height", "width"], None
+                )
+                return ExportedClips(table, shard_list.checksum, read_clips)
+        return None
 
     def read_vocabulary(self, where: str) -> Vocabulary:
         """Read the people and the joined columns that a condition may name in a mix with this export."""

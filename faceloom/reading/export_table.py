@@ -49,9 +49,17 @@ class ExportTable:
 
     Args:
         vocabulary: That of all members, if the export is in a mix.
+        excluded_ids: The clips that the other members of that mix exclude.
     """
 
-    def __init__(self, root: Path, shard_list: ClipShardList, vocabulary: Vocabulary | None = None) -> None:
+    def __init__(
+        self,
+        root: Path,
+        shard_list: ClipShardList,
+        vocabulary: Vocabulary | None = None,
+        excluded_ids: pa.ChunkedArray | None = None,
+    ) -> None:
+        self._excluded_ids = excluded_ids
         self._vocabulary = vocabulary
         self._root = root
         self._shards = {Path(shard.file).stem: shard for shard in shard_list.shards}
@@ -111,9 +119,11 @@ class ExportTable:
             root = dataset.root if dataset else self._root
             vocabulary.refuse_unjoined_tables(root, known_columns, is_dataset=dataset is not None)
             rows = filter_rows(rows, where, vocabulary, hint)
+        if self._excluded_ids is not None:
+            rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], self._excluded_ids)))
         return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
-    def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
+    def iter_shard_runs(self, where: str | None) -> Iterator[tuple[ClipShape, str, str, int, str]]:
         """Group the samples that satisfy a SQL condition by shape and tar, and yield each group's ``ShardRun`` fields.
 
         Yields:

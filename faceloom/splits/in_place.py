@@ -22,7 +22,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.reading.skipped import SkippedSamples, serialise_skipped
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
-from faceloom.splits.overlap import SampleSet
+from faceloom.splits.sample_set import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
 
 

@@ -1,7 +1,4 @@
-"""Find the copies, in one dataset of a mix, of the footage that a condition excludes by name in another.
-
-The signatures are compared here, so that a test list protects a mix whether or not ``faceloom copies`` has run.
-"""
+"""Find the copies, in one dataset of a mix, of the footage that a condition excludes by name in another."""
 
 from collections.abc import Iterator, Sequence
 
@@ -13,7 +10,8 @@ from faceloom.arrow.id_index import is_among
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions import left_out
 from faceloom.shards.format.source_identity import strip_audio_checksums
-from faceloom.splits.overlap import SampleSet, mask_shared_footage
+from faceloom.splits.sample_set import SampleSet
+from faceloom.usable.footage import mask_shared_footage
 
 _REASON = f"{left_out.COPY_REASON_PREFIX}footage in another dataset of the mix, which the condition excludes"
 
@@ -37,7 +35,7 @@ def find_excluded_elsewhere(
         files = strip_audio_checksums(rows["file_checksum"].filter(is_among(rows["clip_id"], ids))).drop_null()
         files = files.filter(pc.invert(pc.is_in(files, strip_audio_checksums(source.rows["file_checksum"]))))
         for index, samples in enumerate(sample_sets):
-            if samples is not source:
+            if samples.table.record.checksum != source.table.record.checksum:
                 is_same_file = np.asarray(pc.is_in(strip_audio_checksums(samples.rows["file_checksum"]), files), bool)
                 is_copy = is_same_file | mask_shared_footage(samples, excluded)
                 yield index, left_out.make_left_out_rows(samples.rows.filter(is_copy), _REASON)

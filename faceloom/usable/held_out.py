@@ -12,13 +12,16 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.host.messages.commands import format_command
 from faceloom.lineage.originals import UNREADABLE
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import left_out
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.in_place import InPlaceSplit
-from faceloom.splits.overlap import SampleSet, mask_shared_footage, mask_shared_people
+from faceloom.splits.overlap import mask_shared_people
+from faceloom.splits.sample_set import SampleSet
+from faceloom.usable.footage import mask_shared_footage
 
 
 class HeldOutSamples:
@@ -40,7 +43,7 @@ class HeldOutSamples:
         """Return a left-out row for each sample of a training dataset that is held out, and a phrase for these samples.
 
         Raises:
-            UserError: If a split holds people out, and the dataset's faces cannot be compared with theirs.
+            UserError: If people are held out, and the dataset's faces cannot be compared with theirs.
         """
         # Two cases need no comparison. If the validation dataset is this very dataset, the run has split it, and its
         # lists separate the two sides. And the halves of a repack share nothing, and may be too large to compare at
@@ -52,10 +55,20 @@ class HeldOutSamples:
         is_shared = mask_shared_footage(samples, self._samples)
         phrase = f"whose footage is in the held-out set {self._root}"
         if self._holds_out_people:
-            # A repack is the way out for faces that cannot be compared. The run then notes that they were not.
-            is_shared |= mask_shared_people(samples, self._samples, needs_faces=self._split is not None)
+            is_shared |= mask_shared_people(samples, self._samples, self._describe_way_out())
             phrase = f"whose footage or person may be in the held-out set {self._root}"
         return left_out.make_left_out_rows(samples.rows.filter(is_shared), left_out.HELD_OUT_REASON), phrase
+
+    def _describe_way_out(self) -> str:
+        """Say how to validate on the same samples, and hold out only their footage. A repack of a half is no half."""
+        if self._split is not None:
+            return (
+                "split the latter with `faceloom shards repack --hold-out-people`, repack its held-out half once more, "
+                "and pass that copy as --held-out"
+            )
+        copy = self._root.with_name(f"{self._root.name}-footage")
+        command = format_command("shards", "repack", self._root, "--out", copy)
+        return f"hold out only this footage: run `{command}`, and pass that copy as --held-out"
 
     @cached_property
     def _samples(self) -> SampleSet:

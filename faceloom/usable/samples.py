@@ -6,9 +6,10 @@ The modules that compare datasets or evaluate conditions are imported on first u
 pay for them, and works without DuckDB and SciPy.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -25,22 +26,36 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import DROPPED_REASON, make_left_out_rows
 from faceloom.shards.decisions.stills import StillRow, resolve_still_decisions
 from faceloom.shards.format.unfinished import refuse_unfinished_build
-from faceloom.shards.query.vocabulary import Vocabulary, read_vocabulary
-from faceloom.shards.side_tables.receipts import read_takedown_keys
-from faceloom.usable.takedowns import find_put_back, find_taken_down_elsewhere
 
 if TYPE_CHECKING:
+    from faceloom.shards.query.vocabulary import Vocabulary
     from faceloom.usable.held_out import HeldOutSamples
 
 Work = Literal["new", "resumed", "update"]
 """What the samples are needed for, which decides whether a dataset is refused as a whole.
 
-- ``new``: a new reader, run or derivative. The build must be finished, and a repack must be up to date.
+- ``new``: a new reader, run or derivative. The build must be finished, a repack must be up to date, and
+  datasets that are mixed must have had each other's takedowns.
 - ``resumed``: a run that has its own list of samples. Only a repack that has missed a takedown is refused.
 - ``update``: a step of a command that is still changing the dataset, an update of an export, or a report. Nothing is
   refused, so a repack lacks the samples that its original has since dropped or replaced.
 """
 _UNMATCHED_REASON = "does not meet the condition"
+
+
+@dataclass(frozen=True)
+class ExportedClips:
+    """An export in a mix. It is compared through its dataset, which knows the footage of its clips.
+
+    Attributes:
+        table: A new table of that dataset's samples.
+        checksum: Changes when the export does.
+        read_clips: Returns the ``clip_id``, ``frames``, ``height`` and ``width`` of its clips.
+    """
+
+    table: SampleTable
+    checksum: str
+    read_clips: Callable[[], pa.Table]
 
 
 @dataclass
@@ -51,13 +66,21 @@ class UsableSamples:
         table: The dataset's table of samples. Its scopes include all that was excluded, apart from the condition.
         exclusions: Phrases that count what only the other datasets have excluded, such as "2 samples whose footage
             another dataset supplies".
+        export: The export that stands for the dataset in a mix, if any. It has already applied the dataset's own rules.
     """
 
     table: SampleTable
     scope: Scope
     where: str | None = None
-    vocabulary: Vocabulary | None = None
+    vocabulary: "Vocabulary | None" = None
+    export: ExportedClips | None = None
     exclusions: list[str] = field(default_factory=list)
+    _excluded_ids: list[pa.Array] = field(default_factory=list)
+
+    @property
+    def excluded_by_others(self) -> pa.ChunkedArray:
+        """The ids of the samples that the other datasets exclude, whether or not this one leaves them out too."""
+        return pa.chunked_array(self._excluded_ids, pa.string())
 
     @cached_property
     def matching_ids(self) -> pa.Array | None:
@@ -80,6 +103,7 @@ class UsableSamples:
 
     def exclude(self, exclusion: "_Exclusion") -> None:
         """Leave out further samples, and count them in ``exclusions`` if training would have got any."""
+        self._excluded_ids += exclusion.rows["clip_id"].chunks
         if num_new := self.table.sources.exclude(exclusion.rows, is_barred=exclusion.is_barred):
             self.exclusions.append(f"{pluralize(num_new, 'sample', grouped=True)} {exclusion.phrase}")
 
@@ -103,20 +127,20 @@ class _Exclusion:
 class ComparisonCache:
     """Remembers what the datasets of a mix exclude from each other, until one of them changes."""
 
-    stamps: object = None
+    state: object = None
     exclusions: list[tuple[int, _Exclusion]] = field(default_factory=list)
 
 
 def find_usable_samples(
-    datasets: Sequence[Path | SampleTable],
+    datasets: Sequence[Path | SampleTable | ExportedClips],
     scope: Scope = "training",
     *,
     work: Work = "new",
     where: str | None = None,
-    vocabulary: Vocabulary | None = None,
+    vocabulary: "Vocabulary | None" = None,
     held_out: "HeldOutSamples | None" = None,
     others: Sequence[Path] = (),
-    searches_buckets: bool = False,
+    is_thorough: bool = False,
     cache: ComparisonCache | None = None,
 ) -> list[UsableSamples]:
     """Return, for each of the datasets that are used together, the samples that may be used.
@@ -127,28 +151,41 @@ def find_usable_samples(
     datasets. The scope ``stored`` has every sample, and refuses nothing.
 
     Args:
-        datasets: The folders of different datasets, or new tables of their samples.
+        datasets: The folders of different datasets, new tables of their samples, or exports.
         where: An SQL condition that the samples must meet.
         vocabulary: The people and joined columns that it may name. By default, those of any of the datasets.
         held_out: The validation data of a training run.
         others: Further datasets of the same run, whose takedowns count too, apart from those of licences.
-        searches_buckets: Whether the original of a repack may be looked for in remote storage.
+        is_thorough: Whether to make the checks that are too slow for every query: to look for the original of a repack
+            in remote storage, and to compare every sample with the receipts.
         cache: Where to keep the comparison of several datasets for the next call with the same ones.
 
     Raises:
         UserError: If a file is lost or damaged, or if a dataset is unfit for this kind of work.
     """
-    tables = [dataset if isinstance(dataset, SampleTable) else SampleTable(dataset) for dataset in datasets]
+    results = [
+        UsableSamples(dataset.table, scope, where, export=dataset)
+        if isinstance(dataset, ExportedClips)
+        else UsableSamples(dataset if isinstance(dataset, SampleTable) else SampleTable(dataset), scope, where)
+        for dataset in datasets
+    ]
+    tables = [result.table for result in results]
     if where is not None and vocabulary is None:
+        from faceloom.shards.query.vocabulary import Vocabulary, read_vocabulary
+
         vocabulary = Vocabulary.join(read_vocabulary(table, where) for table in tables)
-    results = [UsableSamples(table, scope, where, vocabulary) for table in tables]
-    for table in tables if scope != "stored" else ():
-        refuse_unfit_dataset(table.root, work, table.record, searches_buckets=searches_buckets)
-        table.sources.exclude(find_put_back(table), is_barred=True)
+    for result in results:
+        result.vocabulary = vocabulary
+        if scope == "stored" or result.export:
+            continue
+        table = result.table
+        refuse_unfit_dataset(table.root, work, table.record, searches_buckets=is_thorough)
+        if is_thorough:
+            table.sources.exclude(table.sources.find_taken_down(), is_barred=True)
         if work == "update":
             _exclude_dropped_in_originals(table)
     if len(tables) + len(others) > 1:
-        _compare_datasets(results, others, where, cache)
+        _compare_datasets(results, others, where, cache, may_refuse=work == "new" and scope != "stored")
     if held_out is not None:
         for result in results:
             rows, phrase = held_out.find_shared(result.table)
@@ -161,9 +198,7 @@ def find_usable_stills(root: Path) -> list[StillRow]:
 
     A still belongs to a face track, which may have no sample, so takedowns, drops and ``--person`` apply to that track.
     """
-    stills = [row for row in resolve_still_decisions(root) if not row["left_out"]]
-    taken_down = read_takedown_keys(root) if stills else None
-    return [row for row in stills if not (taken_down and taken_down.has(row))]
+    return [row for row in resolve_still_decisions(root) if not row["left_out"]]
 
 
 def refuse_unfit_dataset(
@@ -190,16 +225,23 @@ def _exclude_dropped_in_originals(table: SampleTable) -> None:
 
 
 def _compare_datasets(
-    results: Sequence[UsableSamples], others: Sequence[Path], where: str | None, cache: ComparisonCache | None
+    results: Sequence[UsableSamples],
+    others: Sequence[Path],
+    where: str | None,
+    cache: ComparisonCache | None,
+    *,
+    may_refuse: bool,
 ) -> None:
     """Exclude from each dataset what another one has taken down, dropped or excluded by name, or supplies itself."""
-    from faceloom.usable.copies import find_cross_dataset_copies
+    from faceloom.usable.comparison import compare_datasets
+    from faceloom.usable.takedowns import find_taken_down_elsewhere, refuse_unshared_takedowns
 
     # A condition may depend on any table, and an unfinished dataset grows without a change to its record.
     tables = [result.table for result in results]
     is_cacheable = cache is not None and where is None and all(table.record.complete for table in tables)
     stamps = read_input_stamps([table.root for table in tables]) if is_cacheable else None
-    if cache is not None and stamps is not None and stamps == cache.stamps:
+    state = stamps, may_refuse, [result.export and result.export.checksum for result in results]
+    if cache is not None and stamps is not None and state == cache.state:
         for index, exclusion in cache.exclusions:
             results[index].exclude(exclusion)
         return
@@ -221,6 +263,8 @@ def _compare_datasets(
             raise
 
     # Takedowns come first, so that no sample is left out in favour of one that is barred.
+    if may_refuse:
+        refuse_unshared_takedowns(tables)
     for index, rows in enumerate(find_taken_down_elsewhere(tables, others)):
         exclude(index, _Exclusion(rows, "that another dataset has taken down", is_barred=True))
     excluded_ids = [] if where is None else [list_excluded(index) for index in range(len(tables))]
@@ -229,12 +273,15 @@ def _compare_datasets(
 
         for index, rows in find_excluded_elsewhere(tables, excluded_ids):
             exclude(index, _Exclusion(rows, "whose footage the condition excludes in another dataset", is_barred=True))
-    copies_by_index = find_cross_dataset_copies(
-        dict(enumerate(tables)), excluded_ids.__getitem__ if excluded_ids else None
-    )
-    for index, copies in copies_by_index.items():
-        exclude(index, _Exclusion(copies.barred, "whose footage was dropped in another dataset", is_barred=True))
-        exclude(index, _Exclusion(copies.redundant, "whose footage another dataset supplies", is_barred=False))
+    pairs = combinations(range(len(tables)), 2)
+    if comparisons := {(a, b): shared for a, b in pairs if (shared := compare_datasets(tables[a], tables[b]))}:
+        from faceloom.usable.copies import SharedSamples
+
+        shared_samples = SharedSamples(results, comparisons)
+        for index, rows in shared_samples.iter_dropped():
+            exclude(index, _Exclusion(rows, "whose footage was dropped in another dataset", is_barred=True))
+        for index, rows in shared_samples.iter_needless():
+            exclude(index, _Exclusion(rows, "whose footage another dataset supplies", is_barred=False))
     if cache is not None and stamps is not None:
-        cache.stamps = stamps
+        cache.state = state
         cache.exclusions = exclusions

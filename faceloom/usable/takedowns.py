@@ -1,11 +1,8 @@
-"""Find the stored samples that the receipts of takedowns keep out.
-
-A takedown deletes its samples, so a dataset stores such samples only if a backup was restored, or if the takedown was
-applied to another dataset alone.
-"""
+"""Apply the takedowns of some datasets to the others that are used with them."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import permutations
 from logging import getLogger
 from pathlib import Path
 
@@ -15,6 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.array_types import Flags
 from faceloom.arrow.id_index import is_among
+from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
@@ -23,31 +21,39 @@ from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables.receipts import COLUMNS, PERSON_COLUMNS, TakedownKeys, key_of, read_takedown_keys
 from faceloom.shards.side_tables.relations import concat_relations
-from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
-from faceloom.storage.urls import is_remote
 
 logger = getLogger(__name__)
 
 _ELSEWHERE_REASON = f"matches footage of another dataset, which {left_out.TAKEN_DOWN_REASON}"
+_FOOTAGE_KINDS = frozenset(("source", "clip", "track", "lane", "closed", "content", "partial", "person", "name"))
+"""The kinds of keys that a takedown of footage or of a person leaves, and one of a licence does not."""
 _NAME_COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "track")
 """The columns by which a video is recognised if its bytes are unknown."""
 
 
-def find_put_back(table: SampleTable) -> pa.Table:
-    """Return a left-out row for each sample that was taken down from a local dataset, and that a backup has restored.
+def refuse_unshared_takedowns(tables: Sequence[SampleTable]) -> None:
+    """Raise :class:`UserError` if one of the datasets of a mix has missed a takedown of footage or people in another.
 
-    The ledger is read only if the dataset has returned to a state from before one of its receipts. A remote dataset is
-    not checked, because finding a receipt that the restored inventory lacks takes a listing.
+    That dataset may have the footage in another file, which nothing can recognise any more, because a takedown deletes
+    the signatures. The takedown of a licence spares such copies, and so does not count.
     """
-    record = table.record
-    if is_remote(table.root) or not record.complete or not (table.root / RECEIPTS_FOLDER).is_dir():
-        return left_out.SCHEMA.empty_table()
-    untouched_states = {record.checksum, *record.continues} - {removal.base for removal in record.removals}
-    if not any(receipt.samples and receipt.base in untouched_states for receipt in table.receipts):
-        return left_out.SCHEMA.empty_table()
-    rows = table.read([name for name in (*COLUMNS, "outcome", "part") if name in table.schema.names], None)
-    samples = rows.filter(pc.equal(rows["outcome"], "kept"))
-    return left_out.make_left_out_rows(samples.filter(table.taken_down.rows(samples)), left_out.TAKEN_DOWN_REASON)
+    for table, source in permutations(tables, 2):
+        if not any(
+            key.partition(":")[0] in _FOOTAGE_KINDS for key in table.taken_down.find_lacking(source.taken_down.keys)
+        ):
+            continue
+        roots = [*dict.fromkeys(other.root for other in tables)]
+        remedy = f"run: {format_command('takedown', *roots)}"
+        if any(other.taken_down.knows("licence") for other in tables):
+            remedy += (
+                "\nThat also deletes, from all of them, the footage under the licences that were taken down; to keep "
+                "it, add the --source, --person or --track of each other takedown, and run the command once for each"
+            )
+        raise UserError(
+            f"{table.root} has not had a takedown that {source.root} has had, and may contain the same footage; to "
+            f"apply the takedowns to all datasets of the mix, {remedy}\nThe command cannot recognise a copy that was "
+            "encoded again, because the fingerprints of the footage were deleted; it says how to remove one yourself"
+        )
 
 
 def find_taken_down_elsewhere(tables: Sequence[SampleTable], others: Sequence[Path]) -> list[pa.Table]:

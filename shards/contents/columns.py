@@ -18,14 +18,27 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import IdIndex
 from faceloom.shards.contents.sample_times import TIME_FIELDS, TIME_LEDGER_COLUMNS, read_sample_times
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.decisions.left_out import explain_replaced, merge_left_out, read_barred, read_left_out
+from faceloom.shards.decisions.left_out import SCHEMA as LEFT_OUT_SCHEMA
+from faceloom.shards.decisions.left_out import (
+    TAKEN_DOWN_REASON,
+    explain_replaced,
+    make_left_out_rows,
+    merge_left_out,
+    read_barred,
+    read_left_out,
+)
+from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.side_tables import captions, people, relations
 from faceloom.shards.side_tables.measures import MeasureRecord, read_measure_values, read_measures
+from faceloom.shards.side_tables.receipts import COLUMNS as RECEIPT_COLUMNS
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_receipts
 from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.shards.side_tables.worse_copies import read_copies
+from faceloom.storage.atomic_replace import RECEIPTS_FOLDER
+from faceloom.storage.urls import is_remote
 
 LEFT_OUT_COLUMN = "left_out"
 PROMPT = "prompt"
@@ -39,7 +52,7 @@ class SideTableCache:
 
     Attributes:
         parts: The numbers of the blocks to consider.
-        reviewed: Whether the reviewers' drops and captions count.
+        reviewed: Whether the reviewers' drops and captions count, and the receipts of samples that are still stored.
     """
 
     root: Path
@@ -94,9 +107,14 @@ class SideTableCache:
         return ReplacedRows(self.root, self.record)
 
     @cached_property
+    def receipts(self) -> list[Receipt]:
+        """The receipts of the dataset's takedowns."""
+        return read_receipts(self.root)
+
+    @cached_property
     def barred(self) -> pa.Table:
-        """The replaced and the dropped samples, and the worse copies of the dropped ones. See :func:`read_barred`."""
-        return read_barred(self.root, self.parts, self.replaced, reviewed=self.reviewed)
+        """The samples that were replaced, dropped or taken down, and the worse copies of the dropped ones."""
+        return merge_left_out(self._decided, self._put_back)
 
     @property
     def dropped(self) -> pa.Table:
@@ -106,7 +124,39 @@ class SideTableCache:
     @cached_property
     def left_out(self) -> pa.Table:
         """All samples that exports and training leave out, with their reasons. See :func:`read_left_out`."""
-        return read_left_out(self.root, self.parts, self.barred, self.replaced)
+        return merge_left_out(read_left_out(self.root, self.parts, self._decided, self.replaced), self._put_back)
+
+    @cached_property
+    def _decided(self) -> pa.Table:
+        """The rows of :func:`read_barred`."""
+        return read_barred(self.root, self.parts, self.replaced, reviewed=self.reviewed)
+
+    @cached_property
+    def _put_back(self) -> pa.Table:
+        """The samples that were taken down from a local dataset, and that a backup has restored.
+
+        The ledger is read only if the dataset has returned to a state from before one of its receipts. A remote dataset
+        is not checked, because finding a receipt that the restored inventory lacks takes a listing.
+        """
+        record = self.record
+        if self.reviewed and record.complete and not is_remote(self.root) and (self.root / RECEIPTS_FOLDER).is_dir():
+            untouched_states = {record.checksum, *record.continues} - {removal.base for removal in record.removals}
+            if any(receipt.samples and receipt.base in untouched_states for receipt in self.receipts):
+                return self.find_taken_down()
+        return LEFT_OUT_SCHEMA.empty_table()
+
+    def find_taken_down(self) -> pa.Table:
+        """Return a left-out row for each stored sample that matches a receipt. This reads the ledger if there is one."""
+        taken_down = TakedownKeys.of(self.receipts)
+        tables = [LEFT_OUT_SCHEMA.empty_table()]
+        for block, rows in iter_ledger_fragments(
+            self.root, [*RECEIPT_COLUMNS, "outcome"], self.parts if taken_down else ()
+        ):
+            samples = rows.filter(pc.equal(rows["outcome"], "kept"))
+            samples = samples.filter(taken_down.rows(samples))
+            samples = samples.append_column("part", pa.repeat(pa.scalar(block, pa.int32()), len(samples)))
+            tables.append(make_left_out_rows(samples, TAKEN_DOWN_REASON))
+        return pa.concat_tables(tables)
 
     def exclude(self, rows: pa.Table, *, is_barred: bool) -> int:
         """Add rows to :attr:`left_out`, and return how many samples were not in it yet.

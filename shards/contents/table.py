@@ -27,7 +27,7 @@ from faceloom.shards.decisions import left_out
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_blocks
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA, SAMPLE_SPAN_COLUMN
 from faceloom.shards.side_tables.receipts import COLUMNS as RECEIPT_COLUMNS
-from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys, read_receipts
+from faceloom.shards.side_tables.receipts import Receipt, TakedownKeys
 
 Scope = Literal["stored", "not_dropped", "training"]
 """Which samples a reader gets.
@@ -226,10 +226,10 @@ class SampleTable:
             )
         return pa.schema(map(self.schema.field, dict.fromkeys(columns)))
 
-    @cached_property
+    @property
     def receipts(self) -> list[Receipt]:
         """The receipts of the dataset's takedowns."""
-        return read_receipts(self.root)
+        return self.sources.receipts
 
     @cached_property
     def taken_down(self) -> TakedownKeys:

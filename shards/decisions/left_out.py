@@ -12,8 +12,8 @@ of its better samples is replaced or not chosen, or if one is dropped and a revi
 
 Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples.
 
-The result is computed from the reviewers' decisions and a few narrow tables, so it is never outdated. Readers get it
-from :mod:`faceloom.usable.samples`, which adds takedowns and what other datasets exclude.
+The result is computed from the reviewers' decisions and a few narrow tables, so it is never outdated. ``SampleTable``
+adds the receipts of takedowns, and :mod:`faceloom.usable.samples` what other datasets exclude.
 """
 
 from collections.abc import Collection, Sequence
@@ -33,6 +33,7 @@ from faceloom.shards.decisions.trims import read_trimmed_samples
 from faceloom.shards.decisions.verdicts import find_dropped_and_kept
 from faceloom.shards.side_tables.people import has_person_choice, read_people
 from faceloom.shards.side_tables.worse_copies import read_copies, select_worse_copies
+from faceloom.storage.urls import is_remote
 
 OTHER_PERSON_REASON = "shows somebody whom --person did not choose"
 COPY_REASON_PREFIX = "is a copy of "
@@ -163,6 +164,8 @@ def filter_still_left_out(rows: pa.Table, missing: pa.Array) -> pa.Table:
 
 def merge_left_out(rows: pa.Table, more_rows: pa.Table) -> pa.Table:
     """Return the left-out rows of both tables. A sample keeps its first reason, unless that was only a better copy."""
+    if not len(more_rows):
+        return rows
     rows = rows.filter(pc.or_(pc.is_null(rows["instead"]), pc.invert(is_among(rows["clip_id"], more_rows["clip_id"]))))
     return pa.concat_tables([rows, _exclude_rows(more_rows, rows)])
 
@@ -255,10 +258,12 @@ def _read_not_chosen(root: Path, blocks: Sequence[int] | None) -> pa.Table:
     This includes samples that were added since the people were last identified.
     """
     # The table has a row for each face track. Its `track` is the id that the samples of that face share, or null if it
-    # has none.
-    people = read_people(root, ["track", "chosen"])
+    # has none. Decoding those ids is slow and rarely needed, but a second request to a remote storage is slower.
+    people = read_people(root, ["track", "chosen"] if is_remote(root) else ["chosen"])
     if not has_person_choice(people):
         return SCHEMA.empty_table()
+    if "track" not in people.column_names:
+        people = read_people(root, ["track", "chosen"])
     samples = pa.concat_tables(iter_sample_spans(root, blocks, SAMPLE_ID_COLUMNS))
     chosen_tracks = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
     return make_left_out_rows(samples.filter(pc.invert(pc.is_in(samples["track"], chosen_tracks))), OTHER_PERSON_REASON)

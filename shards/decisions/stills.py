@@ -22,11 +22,12 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions, read_decisions
-from faceloom.shards.decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON, REPLACED_REASON
+from faceloom.shards.decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON, REPLACED_REASON, TAKEN_DOWN_REASON
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.decisions.verdicts import PEOPLE_SPAN_COLUMNS, DecisionResolver, ReviewVerdicts
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_table
 from faceloom.shards.side_tables.people import make_face_track_keys, read_people
+from faceloom.shards.side_tables.receipts import read_takedown_keys
 from faceloom.storage.whole_files import file_names, read_bytes, remove_files, remove_temporaries, write_table
 
 STILLS_NAME = "stills.parquet"
@@ -201,6 +202,7 @@ def resolve_still_decisions(
     )
     is_replaced = read_replaced(root).is_replaced(face_tracks)
     stills_per_person = get_stills_per_person(stills)
+    taken_down = read_takedown_keys(root)
     num_taken = Counter[str]()
     rows = kept_stills.append_column("person", face_tracks["person"]).to_pylist()
 
@@ -213,6 +215,7 @@ def resolve_still_decisions(
         # The first reason that applies is reported. A kept still has a `rule` only if a reviewer has overruled that
         # filter. It then needs that approval, and is exported even beyond the quota.
         reasons = {
+            TAKEN_DOWN_REASON: taken_down and taken_down.has(row),
             REPLACED_REASON: is_replaced[index],
             DROPPED_REASON: index in verdicts.drops,
             OTHER_PERSON_REASON: not face_tracks["chosen"][index].as_py(),

@@ -33,6 +33,8 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, read_range
 
 INVENTORY_NAME = "inventory.json"
+_MIN_THREADED_ROWS = 100_000
+"""A table with fewer rows is decoded in less time than Arrow's threads take to start."""
 _BLOCK_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")
 """Matches the file of one block in a folder, such as ``captions/part-00042.parquet``."""
 _BLOCK_RANGE_PATTERN = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
@@ -235,7 +237,7 @@ def read_dataset_table(
         if (source := open_dataset_file(root, file, repair, advice, columns)) is None:
             return None
         with pq.ParquetFile(source, page_checksum_verification=True) as parquet:
-            table = parquet.read(columns)
+            table = parquet.read(columns, use_threads=parquet.metadata.num_rows >= _MIN_THREADED_ROWS)
         if missing_columns := set(columns or ()) - set(table.column_names):
             raise pa.ArrowInvalid(f"it has no column {min(missing_columns)}")
         return table

@@ -19,11 +19,9 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
-from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.left_out import group_ids_by_block
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
-from faceloom.shards.format.inventory import INVENTORY_NAME
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.reading import origin
@@ -184,21 +182,6 @@ class DatasetFiles:
 
         rows = SampleTable(location(self.root), reviewed=False).read_left_out("training" if others else "not_dropped")
         return group_ids_by_block(rows)
-
-    def may_be_reviewed(self) -> bool:
-        """Return False only for a remote dataset that has no review decisions and lists none in its inventory.
-
-        Such a dataset can then be read with fsspec alone, which also works through chained URLs.
-        """
-        if "://" not in self.root or self._has_remote_file(DECISIONS_NAME):
-            return True
-
-        # The inventory lists the files that a dataset must have. If it names the decisions, they are lost, which the
-        # full reader reports.
-        system, path = file_system(self.root)
-        return self._has_remote_file(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch_bytes(
-            system, f"{path}/{INVENTORY_NAME}"
-        )
 
     def load_records(
         self, layers: list[str], begun: Collection[str] = ()

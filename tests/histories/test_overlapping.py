@@ -15,6 +15,7 @@ from importlib import import_module
 from pathlib import Path
 from unittest.mock import patch
 
+import pyarrow as pa
 import pytest
 from hypothesis import note
 from hypothesis import strategies as st
@@ -22,6 +23,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 import faceloom
 from faceloom.errors import UserError
+from faceloom.shards.side_tables.receipts import read_receipts
+from faceloom.usable.samples import find_usable_samples
 from tests.histories.history import run_histories
 from tests.histories.runs import TRAINABLE, train_briefly
 from tests.histories.studio import EXPORT_OPTIONS, TAKES, Studio, read_texts, rejected_upload, takes_below
@@ -177,13 +180,22 @@ class OverlapHistory(RuleBasedStateMachine):
 
         # Nobody has cleaned ``feb``. Beside ``jan``, it must still not give what was dropped or removed there.
         assert self.read(self.feb.dataset) == sorted({self.own, *self.shared})
-        assert self.read(*self.random.sample([self.jan.dataset, self.feb.dataset], 2)) == sorted({self.own, *served})
+        mixed = self.random.sample([self.jan.dataset, self.feb.dataset], 2)
+        if read_receipts(self.jan.dataset):
+            with pytest.raises(UserError, match="has not had a takedown"):
+                self.read(*mixed)
+        assert self.read(*mixed, is_refused=bool(read_receipts(self.jan.dataset))) == sorted({self.own, *served})
         self.tally["mix without a dropped take"] += bool(self.shared & self.dropped)
         self.tally["mix without a removed take"] += bool(self.shared - self.takes)
 
-    def read(self, *datasets):
+    def read(self, *datasets, is_refused=False):
         takes = {key: take for dataset in datasets for key, take in self.jan.takes(dataset=dataset).items()}
-        rows = faceloom.open([*datasets] if datasets[1:] else datasets[0]).samples(["clip_id"])
+        if is_refused:  # The rule still applies where nothing is refused, as in reports.
+            rows = pa.concat_tables(
+                each.table.read(["clip_id"]) for each in find_usable_samples(datasets, work="update")
+            )
+        else:
+            rows = faceloom.open([*datasets] if datasets[1:] else datasets[0]).samples(["clip_id"])
         return sorted(map(takes.get, rows["clip_id"].to_pylist()))
 
     def make_path(self):

@@ -18,7 +18,7 @@ from faceloom.shards.schema import TOKENS_LAYER, encode_field
 from faceloom.takedown.findings import Request
 from faceloom.takedown.plan import find
 from tests.curation import ledgers
-from tests.duplicates.copied_videos import built
+from tests.duplicates.copied_videos import TALK, built
 from tests.managing.signed_datasets import ANN, BO, CY, DEE, make_video
 from tests.takedown.datasets import take
 from tests.training.overlaps import overlap_note
@@ -59,7 +59,8 @@ def test_a_copy_stays_if_the_mix_has_only_a_namesake_of_its_original(months, tmp
 
 
 def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp_path):
-    mix = faceloom.open(months)
+    videos = [make_video("1.mp4", BO, "1:b"), make_video("2.mp4", DEE, "2:b"), make_video("3.mp4", TALK, "3:b")]
+    mix = faceloom.open([months[0], built(tmp_path / "march", *videos)])
     ids = mix.samples("clip_id")[0].to_pylist()
     keys = [*ids[:2], f"{ids[0]}@1", f"{ids[1]}@1", ids[4]]
     assert [sample["__key__"] for sample in mix.torch("blendshapes")] == keys
@@ -80,8 +81,8 @@ def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp
 def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeypatch):
     monkeypatch.setitem(ledgers._FILES, "face_tokens.npy", np.zeros((729, 1152), np.float16))
     roots = {}
-    for name, fingerprint in (("first", "a"), ("same", "a"), ("other", "b")):
-        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, f"1:{name}"))
+    for name, footage, fingerprint in (("first", ANN, "a"), ("same", BO, "a"), ("other", CY, "b")):
+        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", footage, f"1:{name}"))
         DatasetRecord.load(root).model_copy(update={"fingerprints": {"face_tokens": fingerprint * 64}}).save(root)
     assert len(faceloom.open([roots["first"], roots["same"]]).torch("face_tokens")) == 2
 

@@ -14,7 +14,6 @@ from torch.utils.data import DataLoader, Subset
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord
@@ -127,17 +126,13 @@ def test_a_dataset_and_a_remote_export_share_a_reader(both, exports, s3, tmp_pat
 
 
 @pytest.mark.parametrize("worse", [PROXY, in_file("1:1", CAMERA)], ids=["other name", "equal name"])
-def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse):
+def test_a_video_in_both_comes_once(tmp_path, worse):
     roots = [built(tmp_path / "a", in_file("1:1", CAMERA)), built(tmp_path / "b", worse, OTHER)]
     mix = faceloom.open(roots)
-    assert len(mix) == (3 if worse is PROXY else 2)
-    relate(roots)
     wanted = [CAMERA[0][0].clip.clip_id, OTHER[0][0].clip.clip_id]
     assert ids(mix) == keys(mix.torch("blendshapes")) == keys(mix.webdataset([])) == wanted
     assert ids(mix, where="source_key <> 'camera.mp4'") == wanted[1:]
     assert "another dataset" in mix.samples("left_out", scope="stored")[0][1].as_py()
-    relate([namesake := built(tmp_path / "c", in_file("2:2", CAMERA))])
-    assert [len(faceloom.open([root, namesake])) for root in roots] == [2, 3]
     decide(roots[0], "drop", "camera.mp4")
     assert ids(mix) == ids(mix, scope="not_dropped") == wanted[1:]
 
@@ -188,7 +183,7 @@ def test_a_sample_follows_each_change_after_the_first_call(both):
     assert keys_by_person.keys() == {"bo", "cy", "dee", "eve", "fay"}
     decide_person(both[0], "drop", "bo")
     assert read_people().keys() == {"cy", "dee", "eve", "fay"}
-    take([both[1]], Request(sources=("eve.mp4",)))
+    take(both, Request(sources=("eve.mp4",)))
     with pytest.raises(UserError, match="has no samples with the id"):
         mix.sample(keys_by_person["eve"])
     assert read_people().keys() == {"cy", "dee", "fay"}
@@ -229,7 +224,7 @@ def test_other_passages_and_people_of_an_equal_file_stay(tmp_path):
 
 
 def test_a_better_version_of_an_excluded_video_stays_out_of_the_mix(tmp_path):
-    relate(roots := [built(tmp_path / "a", CAMERA), built(tmp_path / "b", PROXY, OTHER)])
+    roots = [built(tmp_path / "a", CAMERA), built(tmp_path / "b", PROXY, OTHER)]
     assert ids(faceloom.open(roots), where="NOT with_copies(source_key = 'a_proxy.mp4')") == [OTHER[0][0].clip.clip_id]
 
 

@@ -64,6 +64,6 @@ def test_the_one_person_stays_in_training_when_others_come(tmp_path):
 def test_further_datasets_lose_held_out_people_and_copies(tmp_path, monkeypatch):
     root = sign(cast(tmp_path / "set", scene("a", Role("a")), scene("b", Role("b", samples=3))), [0, 1])
     people = {"copy": "x", "again": "a", "a": "y", "trained": "b"}
-    other = sign(cast(tmp_path / "other", *(scene(name, Role(who)) for name, who in people.items())), [0, 2, 3, 1])
+    other = sign(cast(tmp_path / "other", *(scene(name, Role(who)) for name, who in people.items())), [0, 2, 3, 4])
     monkeypatch.setattr("faceloom.splits.overlap.find_lookalike_tracks", lambda *_: set())  # No two faces are alike.
     assert show(other, skip_held_out([root, other], 0.25)) == {"trained"}

@@ -38,6 +38,19 @@ def test_faces_that_cannot_be_compared_are_refused(tmp_path):
     with pytest.raises(UserError, match=r"packed may show .* cannot be compared.*--held-out"):
         skip_held_out([january, tmp_path / "packed"], 0.5)
 
+    repack(january, half := tmp_path / "half", 9, hold_out_people=0.5)
+    data = [half, tmp_path / "packed"]
+    copy = tmp_path / "half-held-out-footage"
+    with pytest.raises(UserError, match=f"packed may show .*faceloom shards repack {half}-held-out --out {copy}"):
+        list_trained(data, tmp_path / "half-held-out")
+
+    # The way out holds out the same samples, and no other dataset is needed for the halves themselves.
+    repack(tmp_path / "half-held-out", copy, 9)
+    assert read(copy) == read(tmp_path / "half-held-out")
+    assert list_trained(data, copy) == [show(half, None), {"c"}]
+    shutil.rmtree(january)
+    assert list_trained([half], (tmp_path / "half-held-out").rename(tmp_path / "renamed")) == [show(half, None)]
+
 
 @pytest.mark.parametrize("is_repacked", [False, True])
 def test_a_held_out_file_is_not_trained_on_but_its_person_and_its_namesake_are(tmp_path, is_repacked):

@@ -17,6 +17,7 @@ from faceloom.shards.side_tables.people import mark_chosen_people, read_people, 
 from faceloom.takedown.findings import Request
 from faceloom.training.left_out import LeftOutSamples
 from tests.duplicates.copied_videos import CAMERA, OTHER, PROXY, built
+from tests.managing.signed_datasets import BO, CY, make_video
 from tests.reading.uneven_build import show as build  # noqa: F401
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.splits.casts import film, make_job, show
@@ -32,32 +33,47 @@ def video(name, file, **fields):
     return in_file(f"1:{file}", scene(name, Role(name), **fields))
 
 
-def test_a_mix_obeys_a_takedown_by_bytes_and_keeps_a_namesake(tmp_path, caplog):
+def test_a_mix_is_refused_until_a_takedown_has_reached_all_its_datasets_and_a_namesake_stays(tmp_path):
     first = cast(tmp_path / "first", video("a", "a"), video("b", "b"))
     second = cast(tmp_path / "second", video("again", "a"), video("a", "namesake"))
     mix = faceloom.open([first, second])
     assert len(mix) == 3
     take([first], Request(sources=("a",)))
-    assert (list_served(first, second), len(mix)) == (["0 b", "1 a"], 2)
-    assert f"faceloom takedown {first} {second}" in caplog.text
-    assert len(faceloom.open(second)) == 2
+    with pytest.raises(UserError, match=f"run: faceloom takedown {first} {second}\n.*cannot recognise a copy"):
+        len(mix)
+    assert (mix.count("stored"), len(faceloom.open(second))) == (3, 2)
 
-    # The command of the warning ends it.
     take([first, second], Request())
-    caplog.clear()
-    assert (list_served(first, second), len(faceloom.open(second)), caplog.text) == (["0 b", "1 a"], 1, "")
+    assert (list_served(first, second), len(mix), len(faceloom.open(second))) == (["0 b", "1 a"], 2, 1)
 
 
-def test_a_mix_obeys_the_takedown_of_a_person_and_of_a_licence(tmp_path):
+def test_an_unrelated_dataset_loses_nothing_to_the_takedown_that_lets_it_be_mixed(tmp_path):
+    first = built(tmp_path / "first", in_file("1:camera", CAMERA), in_file("1:other", OTHER))
+    second = built(tmp_path / "second", make_video("camera.mp4", BO, "1:bo"), make_video("cy.mp4", CY, "1:cy"))
+    take([first], Request(sources=("camera.mp4",)))
+    with pytest.raises(UserError, match="has not had a takedown"):
+        list_served(second, first)
+    take([second, first], Request())
+    assert list_served(second, first) == ["0 camera.mp4", "0 cy.mp4", "1 other.mp4"]
+
+
+def test_a_mix_obeys_the_takedown_of_a_licence_without_deleting_that_footage(tmp_path, caplog):
     first = cast(tmp_path / "first", video("a", "a", person_id="anna"), video("b", "b", licence="NC"), video("c", "c"))
     second = cast(
         tmp_path / "second",
-        video("x", "x", person_id="Anna", dataset="feb"),
+        video("x", "x", person_id="anna"),
         video("y", "y", licence="NC"),
         video("z", "z", person_id="annabel", licence="CC0"),
     )
-    take([first], Request(persons=("anna",), licences=("NC",)))
-    assert list_served(first, second) == ["0 c", "1 z"]
+    take([first], Request(licences=("NC",)))
+    assert list_served(first, second) == ["0 a", "0 c", "1 x", "1 z"]
+    assert f"faceloom takedown {first} {second}" in caplog.text
+
+    take([first], request := Request(persons=("anna",)))
+    with pytest.raises(UserError, match="to keep it, add the --source, --person"):
+        list_served(first, second)
+    take([first, second], request)
+    assert (list_served(first, second), len(faceloom.open(second))) == (["0 c", "1 z"], 2)
 
 
 def test_validation_obeys_the_takedown_of_a_person_and_keeps_a_licence(tmp_path, caplog):
@@ -78,7 +94,7 @@ def test_validation_obeys_the_takedown_of_a_person_and_keeps_a_licence(tmp_path,
 
 
 @pytest.mark.parametrize("is_in_second", [False, True])
-def test_a_mix_bars_the_known_duplicates_of_a_takedown(tmp_path, is_in_second):
+def test_validation_lacks_the_known_duplicates_of_a_takedown(tmp_path, is_in_second):
     camera = in_file("1:camera", CAMERA)
     proxy = in_file("1:proxy", PROXY)
     other = in_file("1:other", OTHER)
@@ -87,7 +103,7 @@ def test_a_mix_bars_the_known_duplicates_of_a_takedown(tmp_path, is_in_second):
     if not is_in_second:
         relate([first, second])
     take([first], Request(sources=("a_proxy.mp4" if is_in_second else "camera.mp4",)))
-    assert list_served(first, second) == ["1 other.mp4"]
+    assert show(second, LeftOutSamples.from_job(make_job([first], second)).held_out) == {"other.mp4"}
 
 
 def test_the_people_whom_a_repack_holds_out_leave_further_training_data(tmp_path):

@@ -4,6 +4,8 @@ import ast
 import inspect
 import re
 import shutil
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pyarrow as pa
@@ -19,6 +21,7 @@ from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.managing.repack import repack
 from faceloom.reading.dataset import Dataset
+from faceloom.shards.contents.columns import SideTableCache
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions import stills
 from faceloom.shards.decisions.left_out import make_left_out_rows
@@ -30,7 +33,7 @@ from faceloom.training.left_out import LeftOutSamples
 from faceloom.usable.samples import find_usable_samples, find_usable_stills
 from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide_person
-from tests.splits.casts import make_job, read
+from tests.splits.casts import make_job, read, sign
 from tests.takedown.datasets import take
 
 ROOT = Path(__file__).parents[2]
@@ -93,14 +96,13 @@ def mark_as_duplicate(root, _):
 
 
 def add_new_rule(root, monkeypatch):
-    """Only the function knows this rule, so a way out that works the others out for itself fails."""
+    """Only one place knows this rule, so a way out that works the others out for itself fails."""
 
-    def find(table):
-        rows = SampleTable(table.root).read(["clip_id", "part"], "stored")
-        is_bea = [table.root == root and clip_id == IDS["bea"] for clip_id in rows["clip_id"].to_pylist()]
-        return make_left_out_rows(rows.filter(pa.array(is_bea, pa.bool_())), "breaks a new rule")
+    def find(sources):
+        rows = pa.table({"clip_id": [IDS["bea"]], "part": pa.array([NAMES.index("bea")], pa.int32())})
+        return make_left_out_rows(rows[: int(sources.root == root)], "breaks a new rule")
 
-    monkeypatch.setattr("faceloom.usable.samples.find_put_back", find)
+    monkeypatch.setattr(SideTableCache, "_put_back", property(find))
 
 
 def keys(samples):
@@ -167,6 +169,8 @@ def assert_only_bea_is_missing(results):
 @pytest.mark.parametrize("exclude", [take_down, restore_backup, drop, choose_others, mark_as_duplicate, add_new_rule])
 def test_what_a_dataset_excludes_leaves_by_no_way(root, monkeypatch, exclude):
     exclude(root, monkeypatch)
+    if exclude in (take_down, restore_backup):  # A mix needs the same takedowns in all its datasets.
+        shutil.copytree(root / "takedowns", root.with_name("stranger") / "takedowns")
     mixed = read_everything(faceloom.open([root.with_name("stranger"), root]))
     results = read_everything(faceloom.open(root)) | {f"mix {name}": ids for name, ids in mixed.items()}
     results |= {
@@ -182,9 +186,7 @@ def test_what_a_dataset_excludes_leaves_by_no_way(root, monkeypatch, exclude):
         results["stills"] = {row["still_id"] for row in find_usable_stills(root)}
     assert_only_bea_is_missing(results)
 
-    # A card is written by the commands that change a dataset, and a backup has its own.
-    if exclude not in (restore_backup, add_new_rule):
-        assert count_on_card(root) == 2
+    assert count_on_card(root) == 2
     if exclude is not take_down:
         assert find_usable_samples([root])[0].left_out["clip_id"].to_pylist() == [IDS["bea"]]
 
@@ -196,20 +198,37 @@ def test_without_exclusions_everything_leaves_by_every_way(root):
     assert results == [set(IDS.values())] * len(results)
 
 
-@pytest.mark.parametrize("kind", ["takedown", "drop", "duplicate"])
-def test_what_another_dataset_excludes_or_supplies_leaves_by_no_way(root, kind):
+@pytest.mark.parametrize("is_encoded_again", [False, True])
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_what_another_dataset_drops_or_supplies_leaves_by_no_way(root, is_dropped, is_encoded_again):
     other = root.with_name("other")
-    if kind == "takedown":
-        take([other], Request(sources=("again",)))
-    elif kind == "drop":
-        decide_person(other, "drop", "again")
-    results = read_everything(faceloom.open([other, root]))
-    results["train"] = read(root, LeftOutSamples.from_job(make_job([other, root])).data)
-    if kind == "takedown":
-        results["inspection"] = READERS["samples"](faceloom.open([other, root]), scope="not_dropped")
-        results["train beside validation"] = read_training(root, held_out=other)
-        results["validation"] = read(root, LeftOutSamples.from_job(make_job([other], root)).held_out)
+    if is_encoded_again:
+        # Of two equal copies, the one with the lower id stays.
+        name = next(name for name in map(str, count()) if scene(name, Role(name))[0][0].clip.clip_id < IDS["bea"])
+        other = sign(film(root.with_name("encoded"), **{name: "copy"}), [1])
+        sign(root, [0, 1, 2])
+    if is_dropped:
+        decide_person(other, "drop", name if is_encoded_again else "again")
+    mixed = [other, root, root.with_name("stranger")]
+    results = read_everything(faceloom.open(mixed))
+    results["train"] = read(root, LeftOutSamples.from_job(make_job(mixed)).data)
     assert_only_bea_is_missing(results)
+
+
+def test_what_another_dataset_has_taken_down_leaves_by_no_way(root):
+    take([other := root.with_name("other")], Request(sources=("again",)))
+    mix = faceloom.open([other, root])
+    ways = [partial(reader, mix) for reader in READERS.values()]
+    ways += [mix.count, mix.sample, partial(mix.samples, scope="not_dropped"), partial(read_training, root, other)]
+    for way in ways:
+        with pytest.raises(UserError, match="has not had a takedown"):
+            way()
+    results = {
+        "train beside validation": read_training(root, held_out=other),
+        "validation": read(root, LeftOutSamples.from_job(make_job([other], root)).held_out),
+    }
+    take([other, root], Request())
+    assert_only_bea_is_missing(results | read_everything(mix))
 
 
 def test_a_condition_and_held_out_footage_hold_wherever_they_can_be_passed(root):

@@ -24,7 +24,7 @@ from faceloom.landmarks.stored import record_of
 from faceloom.shards.format.dataset_path import find_dataset
 from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.splits.in_place import _build_skip_list
-from faceloom.splits.overlap import SampleSet
+from faceloom.splits.sample_set import SampleSet
 from faceloom.splits.split import _find_groups
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe

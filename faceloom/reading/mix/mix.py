@@ -5,10 +5,12 @@ which the mix overrides to combine the results of its members.
 """
 
 import copy
+import functools
 import logging
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import pyarrow as pa
@@ -31,7 +33,8 @@ from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.dataset_path import is_build
 from faceloom.shards.plan import DatasetShape, compute_quotas
 from faceloom.shards.query.vocabulary import Vocabulary
-from faceloom.usable.samples import ComparisonCache, find_usable_samples, refuse_unfit_dataset
+from faceloom.storage.storage_errors import scrubbed
+from faceloom.usable.samples import ComparisonCache, ExportedClips, find_usable_samples, refuse_unfit_dataset
 
 if TYPE_CHECKING:
     from faceloom.reading.sample_dataset import SampleDataset
@@ -59,9 +62,9 @@ class DatasetMix(Dataset):
     """Several datasets behind the interface of one.
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
-    scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that
-    ``faceloom copies`` has found between the datasets. Footage that was taken down from one dataset, or dropped in it, is
-    excluded from all. So is footage that ``where`` singles out for exclusion, as ``source_key <> 'a.mp4'`` does. If an
+    scope ``"training"`` has shared footage only once, even if it was encoded again. Footage that was dropped in one
+    dataset is excluded from all. So is footage that ``where`` singles out for exclusion, as ``source_key <> 'a.mp4'``
+    does. A mix is refused if one dataset has missed a takedown in another. If an
     earlier dataset uses a sample's id for another video, the sample's ``__key__`` is ``ID@INDEX``.
 
     Attributes:
@@ -179,10 +182,12 @@ class DatasetMix(Dataset):
 
     def _read_by_row(self, which: int, scope: Scope, stored: _StoredIds) -> tuple[int, NotebookSample]:
         """Read the sample in a row of :meth:`samples`, and return its dataset's index and the sample."""
+        has_exports = any(isinstance(dataset, ExportDataset) for dataset in self.datasets)
+        members = self._open_members(scope) if has_exports else self.datasets
         rows_by_dataset = self._list_rows(scope, stored)
         counts = [
             len(rows_by_dataset[index]) if index in rows_by_dataset else dataset.count(scope)
-            for index, dataset in enumerate(self.datasets)
+            for index, dataset in enumerate(members)
         ]
         if not -sum(counts) <= which < sum(counts):
             raise IndexError(f"sample {which} of {sum(counts)}")
@@ -192,7 +197,7 @@ class DatasetMix(Dataset):
             row -= counts[index]
             index += 1
         if index not in rows_by_dataset:
-            return index, self.datasets[index].sample(row, scope=scope)
+            return index, members[index].sample(row, scope=scope)
         (place,) = rows_by_dataset[index].slice(row, 1).to_pylist()
         return index, self.datasets[index].read_sample_by_id(place["clip_id"], [place["part"]])
 
@@ -207,8 +212,10 @@ class DatasetMix(Dataset):
         if scope == "stored":
             return {index: stored.rows[index] for index in datasets}
 
-        # The stamps are read first, so that a change during the work is noticed by the next call.
-        stamps = read_input_stamps([dataset.path for dataset in datasets.values()])
+        # The stamps are read first, so that a change during the work is noticed by the next call. They do not
+        # cover exports.
+        has_exports = len(datasets) < len(self.datasets)
+        stamps = None if has_exports else read_input_stamps([dataset.path for dataset in datasets.values()])
         cached = stored.rows_by_scope.get(scope)
         if cached and stamps is not None and cached[0] == stamps:
             for index, dataset in datasets.items():  # The stamps do not cover the originals of a repack.
@@ -317,13 +324,23 @@ class DatasetMix(Dataset):
             if isinstance(member, ExportDataset):
                 member.vocabulary_in_mix = vocabulary
 
-        # Exports are not compared, because they lack the tables that identify their footage.
-        datasets = [member for member in members if not isinstance(member, ExportDataset)]
+        roots = [member.path for member in members if not isinstance(member, ExportDataset)]
+        compared: list[tuple[Dataset, Path | ExportedClips]] = []
+        for member in members:
+            if not isinstance(member, ExportDataset):
+                compared.append((member, member.path))
+            elif clips := member.find_clips(roots):
+                compared.append((member, clips))
+            else:
+                _warn_of_uncompared(member.path)
         with explain_missing_package("where="):
-            roots = [dataset.path for dataset in datasets]
-            results = find_usable_samples(roots, scope, where=where, vocabulary=vocabulary, cache=self._comparison)
-        for dataset, usable in zip(datasets, results, strict=True):
-            dataset.usable_in_mix = usable
+            datasets = [dataset for _, dataset in compared]
+            results = find_usable_samples(datasets, scope, where=where, vocabulary=vocabulary, cache=self._comparison)
+        for (member, _), usable in zip(compared, results, strict=True):
+            if not isinstance(member, ExportDataset):
+                member.usable_in_mix = usable
+            elif len(usable.excluded_by_others):
+                member.excluded_in_mix = usable.excluded_by_others
         return members
 
     def _read_stored_ids(self) -> _StoredIds:
@@ -366,6 +383,16 @@ class DatasetMix(Dataset):
         return render_html_table(
             {str(dataset.path): pluralize(len(dataset), "sample", grouped=True) + weight for dataset, weight in pairs}
         )
+
+
+@functools.cache
+def _warn_of_uncompared(export: Path) -> None:
+    """Warn, once per process, that an export cannot be compared with the other members of a mix."""
+    logger.warning(
+        "%s: the dataset of this export was not found, so the mix cannot tell whether it has footage that another "
+        "member has, or has dropped or taken down; to compare them, put the export into or beside its build's folder",
+        scrubbed(str(export)),
+    )
 
 
 def _check_weights(weights: Any, num_datasets: int) -> tuple[float, ...]:
