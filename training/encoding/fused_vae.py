@@ -97,13 +97,14 @@ def _normalise_groups(norm: nn.GroupNorm, frames: Tensor) -> Tensor:
     # Reduce each channel first. That reads the memory in order, and gives a GPU far more than 32 sums to share out.
     values = frames.float()
     channel_variance, channel_mean = torch.var_mean(values.flatten(1, 3), dim=1, correction=0)
-    channel_mean = channel_mean.unflatten(1, (norm.num_groups, -1))
+    channel_mean = channel_mean.view(len(frames), norm.num_groups, -1)
     mean = channel_mean.mean(dim=2, keepdim=True)
     variance = (channel_variance.view_as(channel_mean) + (channel_mean - mean) ** 2).mean(dim=2, keepdim=True)
 
-    gain = norm.weight.view(norm.num_groups, -1) * torch.rsqrt(variance + norm.eps)
+    gain: Tensor = norm.weight.view(norm.num_groups, -1) * torch.rsqrt(variance + norm.eps)
     per_channel = (len(frames), 1, 1, 1, -1)
-    return (values - mean.expand_as(gain).reshape(per_channel)) * gain.reshape(per_channel) + norm.bias
+    centred = values - mean.expand_as(gain).reshape(per_channel)
+    return centred * gain.reshape(per_channel) + norm.bias
 
 
 def _upsample(frames: Tensor, shape: torch.Size) -> Tensor:
