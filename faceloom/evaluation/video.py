@@ -33,6 +33,7 @@ from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, summarise_gpu_error
 from faceloom.host.stderr import silence_stderr
 from faceloom.landmarks.mediapipe.block_means import block_means, in_blocks
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.location import AnyPath, location
 from faceloom.video.errors import VideoError
 from faceloom.video.probe import probe
@@ -309,6 +310,8 @@ def measure(pair: Pair) -> VideoReport | GpuError:
     try:
         return _measurer.measure(pair)
     except Exception as error:  # A decoder or a model may raise anything, and the other videos must still be measured.
+        if find_disk_fault(error):
+            raise
         if is_caused_by_gpu(error):
             return GpuError(
                 f"the GPU has failed ({summarise_gpu_error(error)}); fix it or use fewer workers, and run this again"

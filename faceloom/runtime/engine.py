@@ -600,7 +600,7 @@ class Engine[ItemT, ResultT]:
             job.disk_faults += 1
             if job.disk_faults >= _MAX_WORKER_LOSSES:
                 executor.kill(worker.actor)
-                raise make_disk_fault_error(disk_fault, self.where)
+                raise make_disk_fault_error(disk_fault, self.where) from disk_fault
         elif error == "NodeLost" and job.nodes < _MAX_EXCUSED_NODE_LOSSES:
             job.nodes += 1  # Beyond this limit, the item itself may be what brings nodes down.
         else:
@@ -695,7 +695,7 @@ class Engine[ItemT, ResultT]:
                 self._complete.appendleft(block)
                 return
             if fault := find_disk_fault(find_cause(error)):
-                raise make_disk_fault_error(fault, self.where) from None
+                raise make_disk_fault_error(fault, self.where) from fault
             if not lost_object(error):
                 raise UserError(
                     f"cannot write block {block.number} to {self.where}: {reason(error)}; "

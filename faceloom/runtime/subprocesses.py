@@ -9,6 +9,7 @@ from multiprocessing.connection import Connection, wait
 
 from faceloom.runtime.child import Child
 from faceloom.runtime.suspension import PauseTracker
+from faceloom.storage.disk_space import find_disk_fault
 
 _POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
@@ -61,6 +62,9 @@ class SubprocessPool[ItemT, ResultT]:
 
         None is yielded for an item whose process died or took longer than ``deadline_s``. Time in which this process is
         suspended does not count.
+
+        Raises:
+            OSError: If a disk fault has ended the work on an item, which is not to blame for it.
         """
         pending_items = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
@@ -131,10 +135,13 @@ class SubprocessWorker[ItemT, ResultT](Child):
     def receive_result(self) -> tuple[ResultT | None, bool]:
         """Return the result and True, or None and False if the process has died."""
         try:
-            return self.connection.recv(), True
+            result = self.connection.recv()
         except EOFError, OSError:
             self.kill()
             return None, False
+        if isinstance(result, OSError) and find_disk_fault(result):
+            raise result
+        return result, True
 
 
 def _serve[ItemT, ResultT](
@@ -150,4 +157,9 @@ def _serve[ItemT, ResultT](
             item = connection.recv()
         except EOFError:
             return
-        connection.send(work(item))
+        try:
+            connection.send(work(item))
+        except Exception as error:
+            if (fault := find_disk_fault(error)) is None:
+                raise
+            connection.send(fault)

@@ -1,5 +1,6 @@
 """What the process of :mod:`faceloom.animation.app.upload_process` does in its tests, which imports this module."""
 
+import errno
 import os
 import signal
 import time
@@ -17,6 +18,8 @@ def obedient(greeting):
             os.kill(os.getpid(), signal.SIGKILL)
         if ask == "fill":
             raise MemoryError
+        if ask == "write":
+            raise OSError(errno.ENOSPC, "No space left on device", "/results/a.jpg")
         if ask == "hang":
             time.sleep(60)
         if ask == "refuse":

@@ -43,6 +43,12 @@ def test_running_out_of_memory_is_not_blamed_on_a_damaged_file(apart):
         apart.ask("fill")
 
 
+def test_a_full_disk_is_told_to_the_visitor_and_its_folder_only_to_the_log(apart, caplog):
+    with pytest.raises(UserError, match=r"^the server cannot store the result \(No space left on device\); try again"):
+        apart.ask("write")
+    assert "cannot write to /results: No space left" in caplog.text
+
+
 def test_a_file_that_takes_for_ever_is_given_up():
     apart = ChildWorker(obedient, "answer to", deadline_s=20)
     before = apart.ask("x").split()[-1]

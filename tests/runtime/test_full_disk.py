@@ -16,6 +16,7 @@ from faceloom.runtime.failures import Failure, Loss, make_write_error
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.nodes import full_disk
 from faceloom.runtime.nodes.check import ScratchSpace
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.whole_files import replacement, write_atomic
 from tests.runtime.chain import Chain, Item, run
 
@@ -67,8 +68,9 @@ def test_an_item_waits_for_other_workers_to_delete_their_copies(chain, monkeypat
     ],
 )
 def test_another_disk_fault_ends_the_run_after_a_second_try(chain, tmp_path, order, message):
-    with pytest.raises(UserError, match=f"{message.format(tmp_path)}.*same command again"):
+    with pytest.raises(UserError, match=f"{message.format(tmp_path)}.*same command again") as raised:
         run(chain, [Item("a", {"work": order})])
+    assert find_disk_fault(raised.value), "an export then deletes its half clips"
     assert (len(set(chain.processes("work", "a"))), chain.told, [*tmp_path.glob("*.mp4*")]) == (2, [], [])
 
 

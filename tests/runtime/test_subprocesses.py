@@ -146,3 +146,12 @@ with open("results", "a") as file:
 
 def test_nothing_to_do_starts_nothing():
     assert list(map_in_subprocesses(_work, [], workers=2, deadline_s=1)) == []
+
+
+def _fill_disk(_):
+    Path("/dev/full").write_text("a result")
+
+
+def test_a_disk_fault_is_raised_and_not_taken_for_a_crash():
+    with pytest.raises(OSError, match="No space left"):
+        list(map_in_subprocesses(_fill_disk, ["a"], workers=1, deadline_s=60))

@@ -8,8 +8,10 @@ longer ends the run. ``Stop.agreed`` is a collective call that says whether a si
 ``World.world`` is the number of ranks.
 """
 
+import errno
 import logging
 import math
+import os
 import socket
 import time
 from collections.abc import Mapping, Sequence
@@ -124,7 +126,11 @@ def check_disk_space(
         elif free_bytes < peak_bytes:
             message = "%s %s, but checkpoints will need about %s; free some space, or the run will pause until you do"
             logger.warning(message, hosts[world.rank], space_phrase, in_words(peak_bytes))
-    raise_on_all_ranks(world, error_message)
+    try:
+        raise_on_all_ranks(world, error_message)
+    except UserError as error:
+        # The cause lets callers tell a full disk from a run that cannot be resumed.
+        raise error from OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class CheckpointSaver:

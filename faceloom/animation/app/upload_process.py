@@ -17,6 +17,7 @@ from typing import Any, Protocol
 from faceloom.animation.progress import ProgressCallback
 from faceloom.errors import UserError
 from faceloom.runtime.child import Child
+from faceloom.storage.disk_space import find_disk_fault, make_disk_fault_error
 
 logger = getLogger(__name__)
 
@@ -66,6 +67,10 @@ class ChildWorker[AskT, AnswerT]:
                         return payload  # type: ignore[no-any-return]
                     elif kind == "refused":
                         raise UserError(payload)
+                    elif kind == "disk fault":
+                        # Only the log names the folder, because a visitor cannot repair the server.
+                        logger.error("%s", make_disk_fault_error(payload))
+                        raise UserError(f"the server cannot store the result ({payload.strerror}); try again later")
                     else:
                         logger.error("processing an upload failed:\n%s", payload)
                         raise UserError(
@@ -116,6 +121,7 @@ def _serve_requests(
     # Ctrl-C is handled by the server, which then ends this process.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     handler: Work[Any, Any] | None = None
+    reply: tuple[str, Any]
     while True:
         try:
             request = connection.recv()
@@ -124,11 +130,14 @@ def _serve_requests(
         try:
             handler = handler or make_handler(*arguments)
             reply = "answer", handler(request, lambda *progress: connection.send(("progress", progress)))
-        except UserError as error:
-            reply = "refused", str(error)
         except MemoryError:
             reply = "refused", "this machine ran out of memory; try again later, or use smaller files"
-        except Exception:
-            reply = "failed", traceback.format_exc()
+        except Exception as error:
+            if fault := find_disk_fault(error):
+                reply = "disk fault", fault
+            elif isinstance(error, UserError):
+                reply = "refused", str(error)
+            else:
+                reply = "failed", traceback.format_exc()
         with suppress(BrokenPipeError):
             connection.send(reply)

@@ -151,6 +151,8 @@ def report_selection(
 
             result = reselect_dataset(dataset, [ReselectionQuery(config)], max_footage_s, record_samples)
     except OSError as error:
+        if out is None:
+            raise
         raise make_write_error(out, error, "pass another file with --samples") from None
     source_rows = find_source_rows(dataset, {sample.source_key for sample in first_changes})
     return SelectionReport(result, first_changes, SourceNames.from_rows(source_rows))

@@ -20,6 +20,7 @@ from faceloom.shards.side_tables.measures import (
     find_vectors_record,
     measure_lease,
 )
+from faceloom.storage.disk_space import find_disk_fault
 
 
 def embed_new_samples(
@@ -49,5 +50,7 @@ def embed_new_samples(
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
             add_ons.embed_missing(dataset, config, console, address)
     except UserError as error:
+        if find_disk_fault(error):
+            raise
         return [f"note: the embeddings for search are out of date: {error}"]
     return []
