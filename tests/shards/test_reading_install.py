@@ -49,7 +49,7 @@ from faceloom.errors import UserError
 talks = faceloom.open(sys.argv[3])
 assert talks.samples()["prompt"].to_pylist() == [talks.sample()["meta.json"]["prompt"]] == ["zxq, a man in a car"]
 assert "1 dropped in review" in talks._repr_html_()
-assert len(faceloom.open([sys.argv[3], sys.argv[1]]).samples(["clip_id"], scope="stored")) > 1
+assert len(faceloom.open([sys.argv[3], sys.argv[3].removesuffix("reviewed") + "finished"]).samples(scope="stored")) > 1
 with talks.loader(["meta.json"], 1) as loader:
     assert next(loader)["meta.json"][0]["caption"] == "a man in a car"
 assert talks.torch(["landmarks"])[0]["landmarks"].shape == (49, 478, 3)
