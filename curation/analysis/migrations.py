@@ -21,6 +21,7 @@ from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.lips import LIPS_KEY
+from faceloom.video.audio.voice_source import VoiceSource
 
 
 def adopt_former_census(store: AnalysisStore, inputs: Sequence[object], config: CensusConfig) -> None:
@@ -57,6 +58,22 @@ def adopt_former_sightings(
         store.adopt(TRACKS_TABLE, inputs, {**uncorrected_inputs, LIPS_KEY: lips_version})
         store.adopt(TRACKS_TABLE, inputs, untagged_inputs, partial(refit_sightings, panel=panel, canonical=canonical))
         store.adopt(TRACKS_TABLE, inputs, uncorrected_inputs)
+
+
+def adopt_former_voice_source(
+    store: AnalysisStore, table: AnalysisTable[VoiceSource], inputs: Sequence[object]
+) -> None:
+    """Adopt a voice source of the table's first revision, which lacks the last input and the last two columns."""
+    if not store.footage:
+        names = ("from_file", "track", "channel", "gain_db")
+        former_table = replace(
+            table,
+            revision=1,
+            columns={name: table.columns[name] for name in names},
+            decode=lambda row: VoiceSource(*(row[name] for name in names)),
+        )
+        if (voice_source := store.peek(former_table, inputs[:-1])) is not None:
+            store.record_result(table, inputs, voice_source)
 
 
 def adopt_former_measure_result[T](

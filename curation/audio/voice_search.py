@@ -1,26 +1,24 @@
 """Find the file, audio track and channel that hold the voice in a shot, and the gain it needs.
 
-Speech is detected on both channels of each track. The likeliest track wins, among those that have nearly the most
-speech and are not much quieter than the loudest. An audio *frame* is 32 ms, the speech detector's resolution.
-
-The *likeliest* track is the first in the order of :func:`list_voice_sources`, which lists the tracks of the video and
-of its separate audio file, if it has one. Within a file, the track that players choose by default comes first.
+A shot follows the choice for its video (``voice_choice.py``). It deviates only if the voice is elsewhere, as when another
+person speaks into a microphone of their own, or when an editor has put the next recording on another channel.
 """
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from functools import cache
+from dataclasses import replace
+from functools import cache, cached_property
 
 import av
-import numpy as np
 
-from faceloom.curation.audio.config import TARGET_SPEECH_DB, VoiceConfig
-from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
-from faceloom.video.audio.voice_reader import iter_voice_blocks, list_voice_sources
-from faceloom.video.audio.voice_source import Channel, VoiceSource
-from faceloom.video.mp4 import AUDIO_RATE
+from faceloom.curation.audio.channel_activity import ChannelActivity, power_to_db
+from faceloom.curation.audio.config import MAX_GAIN_DB, TARGET_SPEECH_DB, VoiceConfig
+from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.voice_choice import VoiceChoice, VoiceOption, choose_voice, find_first_voice
+from faceloom.video.audio.mixing import peak_amplitude
+from faceloom.video.audio.voice_reader import iter_source_blocks, iter_voice_blocks, list_voice_sources
+from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.probe import Probe
 from faceloom.weights.models import model_path
 
@@ -29,85 +27,10 @@ VOICE_KEY = "voice.find"
 
 _MAX_PEAK_DB = -2.0
 """The highest peak after amplification. It leaves headroom, because resampling and AAC overshoot."""
-_MAX_GAIN_DB = 40.0
-_FRAME_SAMPLES = round(FRAME_S * SOUND_RATE)
-_CHUNK_SAMPLES = 512 * _FRAME_SAMPLES
-"""The approximate length of the chunks that are amplified by one common gain for the speech detector."""
-_MIN_SPEECH_S = 0.5
-"""Less speech than this may be a mistake of the detector."""
-_MIN_EXCLUSIVE_SPEECH_S = 0.25
-"""How much speech a channel must have alone to count as a separate voice. This is about one word."""
-_CROSSTALK_POWER_RATIO = 10 ** (-12 / 10)
-"""Speech with less than this fraction of the other channel's power is crosstalk from that channel."""
-_MIN_STEREO_FRACTION = 0.25
-"""If at least this fraction of the speech is on both channels, they are ordinary stereo and stay unchanged."""
-_MIN_RELATIVE_SPEECH = 0.6
-"""A track is eligible if it has at least this fraction of the speech of the track that has the most."""
-_BLEED_DB = 15.0
-"""Speech that is more than this far below the loudest eligible track is treated as bleed from another microphone."""
-
-
-@dataclass(frozen=True, eq=False)
-class ChannelActivity:
-    """The speech on the left and the right channel of a track, in N audio frames.
-
-    Attributes:
-        has_speech: Whether there is speech, bool ``[2, N]``.
-        power: The mean square of the samples, ``[2, N]``.
-    """
-
-    has_speech: np.ndarray
-    power: np.ndarray
-
-    @classmethod
-    def from_audio(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "ChannelActivity":
-        """Detect the speech on each channel of audio that comes in blocks of float32 ``[1 or 2, n]`` at 16 kHz."""
-        speech_chunks = [np.zeros((2, 0), bool)]
-        power_chunks = [np.zeros((2, 0))]
-        for chunk in _iter_chunks(blocks):
-            power_chunks.append(np.square(chunk).reshape(2, -1, _FRAME_SAMPLES).mean(axis=2))
-            if peak_amplitude(chunk) <= SILENCE_AMPLITUDE:
-                speech_chunks.append(np.zeros(power_chunks[-1].shape, bool))
-                continue
-            # Amplify the chunk, because the detector misses quiet speech.
-            gain_db = np.clip(TARGET_SPEECH_DB - _power_to_db(power_chunks[-1].mean(axis=1).max()), 0, _MAX_GAIN_DB)
-            left, right = (chunk * np.float32(10 ** (gain_db / 20))).clip(-1, 1)
-
-            # Run the detector only once if the two channels are nearly identical.
-            is_mono = np.square(left - right).sum() <= 0.01 * np.square(left).sum()
-            speech_masks = [
-                finder.probabilities([channel[None]]) >= SPEECH for channel in ([left] if is_mono else [left, right])
-            ]
-            speech_chunks.append(np.stack([speech_masks[0], speech_masks[-1]]))
-        return cls(np.concatenate(speech_chunks, axis=1), np.concatenate(power_chunks, axis=1))
-
-    @property
-    def speech_s(self) -> float:
-        """How long there is speech on either channel; 0 if that is too short to be reliable."""
-        seconds = float(self.has_speech.any(axis=0).sum()) * FRAME_S
-        return seconds if seconds >= _MIN_SPEECH_S else 0.0
-
-    @property
-    def level_db(self) -> float:
-        """The RMS of the speech on the louder channel, in dB of full scale. It is defined only if there is speech."""
-        return _power_to_db((self.power * self.has_speech).max(axis=0)[self.has_speech.any(axis=0)].mean())
-
-    @property
-    def channel(self) -> Channel | None:
-        """The channel that alone has the voice, or ``both`` if each has a voice of its own. None for ordinary stereo,
-        or without speech.
-        """
-        # Reversing the first axis swaps the channels, so ``[::-1]`` gives the values of the other channel.
-        is_crosstalk = self.has_speech[::-1] & (self.power < _CROSSTALK_POWER_RATIO * self.power[::-1])
-        left, right = has_voice = self.has_speech & ~is_crosstalk
-        if not self.speech_s or (left & right).sum() >= _MIN_STEREO_FRACTION * (left | right).sum():
-            return None
-
-        # Measure for how long each channel is both the only one with a voice and the louder one.
-        exclusive_s = (has_voice & ~has_voice[::-1] & (self.power > self.power[::-1])).sum(axis=1) * FRAME_S
-        if exclusive_s.min() >= _MIN_EXCLUSIVE_SPEECH_S:
-            return "both"
-        return "left" if left.sum() > right.sum() else "right"
+_MIN_PARTNER_VOICE_DB = -6.0
+"""A channel is added only for speech of at least this level, relative to its usual one. Fainter speech may be echo."""
+_MIN_BACKUP_VOICE_DB = 6.0
+"""The same for a channel that usually hears the winner's words from afar, and so is much louder if its owner speaks."""
 
 
 @cache
@@ -120,73 +43,95 @@ def load_speech_finder(wanted_by: str) -> SpeechFinder:
     return SpeechFinder(model_path(SPEECH_FILE, wanted_by))
 
 
-def find_voice(
-    probed: Probe, start_s: float, duration_s: float, config: VoiceConfig, finder: SpeechFinder
-) -> VoiceSource:
-    """Return the file, track, channel and gain with which to read the voice in a time span of a video.
-
-    If no speech is found, the audio of the likeliest file is read unchanged. The result's ``from_file`` says whether
-    that is the separate audio file rather than the video.
+class VoiceSearch:
+    """Finds the voice in the shots of one video. The choice for the whole video is made once, when a shot needs it.
 
     Args:
         probed: The metadata of the video.
         finder: The speech detector.
     """
 
-    def read_blocks(source: VoiceSource, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
-        return iter_voice_blocks(probed, source, start_s, duration_s, rate)
+    def __init__(self, probed: Probe, config: VoiceConfig, finder: SpeechFinder) -> None:
+        self._probed = probed
+        self._config = config
+        self._finder = finder
 
-    tracks = list_voice_sources(probed)
-    activities = {}
-    for source in tracks:
-        with suppress(av.FFmpegError, ValueError):  # Skip a track that cannot be decoded.
-            if (activity := ChannelActivity.from_audio(read_blocks(source), finder)).speech_s:
-                activities[source] = activity
-    if not activities:
-        return VoiceSource(from_file=bool(tracks) and tracks[0].from_file)
+        # A single mono or stereo track leaves nothing to choose, so the rest of the video need not be decoded.
+        tracks = list_voice_sources(probed)
+        has_choice = len(tracks) > 1 or any(layout.nb_channels > 2 for layout in tracks.values())
+        self._only_track = None if has_choice else next(iter(tracks), VoiceSource())
 
-    # The tracks are ordered by likelihood. Take the first whose speech is long enough and loud enough.
-    max_speech_s = max(activity.speech_s for activity in activities.values())
-    activities = {
-        source: activity
-        for source, activity in activities.items()
-        if activity.speech_s >= _MIN_RELATIVE_SPEECH * max_speech_s
-    }
-    loudest_db = max(activity.level_db for activity in activities.values())
-    source, activity = next(item for item in activities.items() if item[1].level_db >= loudest_db - _BLEED_DB)
-    source = replace(source, channel=activity.channel)
+    def find(self, start_s: float, duration_s: float) -> VoiceSource:
+        """Return the file, track, channel and gain with which to read a time span, on the video's clock."""
+        options = [VoiceOption(self._only_track)] if self._only_track else self._choice.options
+        activities = self._detect_speech(options, start_s, duration_s)
+        if not any(activity.speech_s for activity in activities.values()):
+            # If one channel of stereo is far louder, it may be timecode, which only the rest of the video can show.
+            is_ordinary = not any(activity.is_lopsided for activity in activities.values())
+            return self._only_track if self._only_track and is_ordinary else self._choice.default
 
-    # Amplify quiet speech, as far as its peaks allow.
-    if config.quiet_db is None or activity.level_db >= config.quiet_db:
-        return source
+        # Judge each option against its own usual level, because a clean recorder may be much quieter than a camera.
+        matched = {option: activity.amplify(-option.level_db) for option, activity in activities.items()}
+        mixes = [_add_partners(option, matched) for option in matched]
+        (first, *partners), _ = mixes[find_first_voice([activity for _, activity in mixes])]
+        activity = activities[first]
+        source = replace(first.source, channel=activity.channel) if activity.speech_s else first.source
+        for partner in partners:
+            activity = activity.add(activities[partner])
+            source = replace(source, inputs=tuple(sorted(source.inputs + partner.source.inputs)))
+        return replace(source, gain_db=self._choose_gain_db(source, activity.level_db, start_s, duration_s))
 
-    # Find the peak at the sample rate of stored and exported audio, rather than at the detector's 16 kHz.
-    headroom_db = _MAX_PEAK_DB - _power_to_db(max(map(peak_amplitude, read_blocks(source, AUDIO_RATE))) ** 2)
-    return replace(
-        source, gain_db=round(max(0.0, min(TARGET_SPEECH_DB - activity.level_db, headroom_db, _MAX_GAIN_DB)), 1)
-    )
+    @cached_property
+    def _choice(self) -> VoiceChoice:
+        """The choice for the whole video."""
+        return choose_voice(self._probed, self._finder)
+
+    def _detect_speech(
+        self, options: Sequence[VoiceOption], start_s: float, duration_s: float
+    ) -> dict[VoiceOption, ChannelActivity]:
+        """Return the speech of each option in a time span, in their order, leaving out tracks that cannot be decoded."""
+        options_by_track: defaultdict[VoiceSource, list[VoiceOption]] = defaultdict(list)
+        for option in options:
+            options_by_track[replace(option.source, inputs=())].append(option)
+
+        activities: dict[VoiceOption, ChannelActivity] = {}
+        for track, track_options in options_by_track.items():
+            inputs = tuple(index for option in track_options for index in option.source.inputs)
+            blocks = iter_source_blocks(self._probed, replace(track, inputs=inputs), start_s, duration_s, SOUND_RATE, 2)
+            with suppress(av.FFmpegError, ValueError):
+                track_activities = (
+                    ChannelActivity.from_inputs(blocks, len(inputs), self._finder)
+                    if inputs
+                    else [ChannelActivity.from_audio(blocks, self._finder)]
+                )
+                activities.update(zip(track_options, track_activities, strict=True))
+        return {option: activities[option] for option in options if option in activities}
+
+    def _choose_gain_db(self, source: VoiceSource, level_db: float, start_s: float, duration_s: float) -> float:
+        """Return the gain for speech at this level. It is 0 unless the speech is quiet, and limited by the peaks."""
+        if self._config.quiet_db is None or level_db >= self._config.quiet_db:
+            return 0.0
+
+        # Find the peak at the sample rate of stored and exported audio, rather than at the detector's 16 kHz.
+        peak = max(map(peak_amplitude, iter_voice_blocks(self._probed, source, start_s, duration_s)))
+        return round(max(0.0, min(TARGET_SPEECH_DB - level_db, _MAX_PEAK_DB - power_to_db(peak**2), MAX_GAIN_DB)), 1)
 
 
-def _iter_chunks(blocks: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
-    """Regroup blocks of audio into stereo chunks ``[2, n]`` of whole frames, each about :data:`_CHUNK_SAMPLES` long.
+def _add_partners(
+    first: VoiceOption, activities: dict[VoiceOption, ChannelActivity]
+) -> tuple[list[VoiceOption], ChannelActivity]:
+    """Return an option with those channels of its track that add another person's voice, and the speech of their sum.
 
-    Mono is duplicated. The last chunk may be shorter, and an incomplete last frame is dropped.
+    Args:
+        activities: The speech of all options, at matched levels.
     """
-    pending_blocks: list[np.ndarray] = []
-    num_pending = 0
-    for block in blocks:
-        pending_blocks.append(block[[0, -1]])
-        num_pending += block.shape[1]
-        if num_pending >= _CHUNK_SAMPLES:
-            samples = np.concatenate(pending_blocks, axis=1)
-            chunk_length = num_pending - num_pending % _FRAME_SAMPLES
-            yield samples[:, :chunk_length]
-            pending_blocks = [samples[:, chunk_length:]]
-            num_pending = num_pending - chunk_length
-    if num_pending >= _FRAME_SAMPLES:
-        yield np.concatenate(pending_blocks, axis=1)[:, : num_pending - num_pending % _FRAME_SAMPLES]
-
-
-def _power_to_db(power: float) -> float:
-    """Convert a power to dB, with a floor of -200 dB."""
-    return float(10 * np.log10(max(power, 1e-20)))
+    mix = [first]
+    mix_activity = activities[first]
+    if first.source.inputs and mix_activity.num_speech_frames:
+        for option, activity in activities.items():
+            is_same_track = replace(option.source, inputs=first.source.inputs) == first.source
+            min_level_db = _MIN_BACKUP_VOICE_DB if option.is_backup else _MIN_PARTNER_VOICE_DB
+            if is_same_track and option != first and mix_activity.pair_with(activity).has_second_voice(min_level_db):
+                mix.append(option)
+                mix_activity = mix_activity.add(activity)
+    return mix, mix_activity

@@ -144,6 +144,11 @@ def is_audio(name: str) -> bool:
     return f".{name.rpartition('.')[2].lower()}" in AUDIO_SUFFIXES and "." in name
 
 
+def is_named_after(audio_path: str, video_path: str) -> bool:
+    """Return whether an audio file lies in a video's folder, with a name by which the two are paired."""
+    return _ParsedName.from_path(audio_path).base == _ParsedName.from_path(video_path).base
+
+
 def find_sidecar_audio(video: Path) -> tuple[str, ...]:
     """Return the names of the files in a video's folder that may hold its audio, or () if the folder cannot be listed."""
     base = _ParsedName.from_path(video.name).base

@@ -51,6 +51,7 @@ SCHEMA = pa.schema(
         pa.field("box", pa.list_(pa.float64())),
         pa.field("may_show", pa.string()),
         pa.field("revision", pa.int32()),
+        pa.field("prefer_audio_file", pa.bool_()),
     ]
 )
 """The columns of a manifest. :class:`Clip` describes them."""
@@ -101,6 +102,8 @@ class Clip:
     """The path of the source's audio, if that is a separate file. The audio starts at the first frame."""
     revision: int | None = None
     """The number of the dataset's revision, counted from 1, in which the entry is curated again."""
+    prefer_audio_file: bool | None = None
+    """True if a list has named the audio file, so that it is read even if its name makes it look like a backup."""
 
     def __post_init__(self) -> None:
         if self.box is not None:

@@ -33,7 +33,7 @@ from faceloom.curation.selection.measures import create_measure_factory
 from faceloom.curation.selection.photos import select_photo
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.curation.selection.trims import ReviewerTrimApplier
-from faceloom.curation.selection.voice_sources import resolve_voice_source
+from faceloom.curation.selection.voice_sources import StoredVoiceSearch
 from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards.decisions.decisions import ReviewDecision
@@ -87,6 +87,7 @@ class VideoPipeline:
         self._clock = clock
         self._store = store or AnalysisStore(clip.clip_id)
         self._videos = None if store is None else SampleVideoCache(store, fields_of)
+        self._voices = StoredVoiceSearch(self._store, config.voice, prefers_file=bool(clip.prefer_audio_file))
         self._reviewer_trims = trims
         self._export = export
         self._readers = VideoReaders()
@@ -266,7 +267,6 @@ class VideoPipeline:
         assert self._extractor is not None
         reader = self._readers.current.reader
         measures = self._measures()
-        find_voice = partial(resolve_voice_source, self._store, self._config.voice)
         extract_early = partial(self._extractor.extract_early, face_track)
         # The prober looks for overlays in the final crop, and may move the crop. It must not move a reviewer's crop,
         # which is judged with `all_statistics`.
@@ -284,7 +284,7 @@ class VideoPipeline:
             self._clock,
             all_statistics=all_statistics,
             others=others,
-            resolve_voice_source=find_voice,
+            resolve_voice_source=self._voices.resolve,
             on_taken=extract_early,
             prober=prober,
         )

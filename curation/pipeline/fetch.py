@@ -17,6 +17,7 @@ from typing import NamedTuple
 import google_crc32c
 
 from faceloom.curation.clock import StepClock
+from faceloom.curation.manifest.audio_files import is_named_after
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.unsuffixed import read_head
 from faceloom.runtime.failures import machine_is_at_fault
@@ -234,7 +235,7 @@ class LastSourceCache:
         self._probed: tuple[tuple[_FileVersion, bool], Probe] | None = None
         self._audio: LocalSource | None = None
         self._probe_with_audio: tuple[Probe, object, Probe] | None = None
-        """The last input probe of :meth:`with_audio`, the version of the audio file, and the result."""
+        """The last input probe of :meth:`with_audio`, the version and rank of the audio file, and the result."""
         self.judged_audio: str | None = None
         """The checksum that the open video's audio file had when it was curated. The caller sets it after :meth:`open`.
 
@@ -303,16 +304,15 @@ class LastSourceCache:
         version = _stat_version(path)
         if version and self.judged_audio is not None and audio_source.read_checksum(clock) != self.judged_audio:
             raise SourceChangedError(f"{clip.audio_path} is not the audio that was curated; {RESTORE}")
+        is_preferred = clip.prefer_audio_file or not is_named_after(clip.audio_path, clip.path)
+        key = version, is_preferred
         if (
             self._probe_with_audio is None
             or self._probe_with_audio[0] is not probed
-            or self._probe_with_audio[1] != version
+            or self._probe_with_audio[1] != key
         ):
-            # A file beside the video with the same name may be just an extract of the video's audio. If its sample rate
-            # is lower, ``is_beside`` lets the video's own audio be used instead.
-            has_same_stem = clip.path.rpartition(".")[0].casefold() == clip.audio_path.rpartition(".")[0].casefold()
             try:
-                self._probe_with_audio = probed, version, with_audio_file(probed, path, is_beside=has_same_stem)
+                self._probe_with_audio = probed, key, with_audio_file(probed, path, is_preferred=is_preferred)
             except UnpairedError as error:
                 raise UnpairedError(f"{clip.audio_path} {error}") from None
         return self._probe_with_audio[2]

@@ -70,6 +70,7 @@ DESCRIPTIONS = {
     "occluded_share": "fraction of frames in which something covers the face",
     "no_audio": "1 if the video has no audio (needs voice.find and sound.required)",
     "audio_gain_db": "gain that is applied to quiet speech in the shot (needs voice.find)",
+    "audio_replaced": "1 if an audio file is read instead of the video's own audio; null unless it has both",
     "hand_share": "fraction of sampled frames (two per second) with a hand in front of the face",
     "speech_share": "fraction of the window's shot in which somebody speaks",
     "still_lips_share": "fraction of the window's shot in which somebody speaks while the lips are still",

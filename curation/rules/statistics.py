@@ -147,6 +147,7 @@ _TABLE = (
     Statistic(
         "audio_gain_db", "dB", "window", "with voice.find: by how much the quiet speech of the shot is turned up"
     ),
+    Statistic("audio_replaced", "0/1", "window", "with an audio file: it is read instead of the video's own audio"),
     # The built-in measures declare their own statistics.
     *(
         Statistic(name, unit, "window", meaning)

@@ -205,6 +205,8 @@ class WindowJudge:
             statistics["no_audio"] = float(not view.shot.probed.has_audio)
         if gain_db := view.shot.voice_source.gain_db:
             statistics["audio_gain_db"] = gain_db
+        if (audio_file := view.shot.probed.audio_file) and audio_file.video_has_audio:
+            statistics["audio_replaced"] = float(view.shot.voice_source.from_file)
 
         for measure in self._measures:
             is_wanted = self._all_statistics or (measure.has_limits and measure.name not in self._costly)

@@ -63,7 +63,9 @@ class AudioFile:
     ahead_s: float
     """The number of seconds to add to a time in the video to get the same moment in the audio file."""
     is_preferred: bool
-    """Whether this file is preferred to the video's own audio tracks."""
+    """Whether this file is read even if the video's own audio is as clean."""
+    video_has_audio: bool
+    """Whether the video has an audio track of its own."""
 
 
 @dataclass(frozen=True)

@@ -52,12 +52,14 @@ _NEWER_STATISTICS = (
     "damaged",
     "photo",
     "expression_strength",
+    "audio_replaced",
 )
 NEWER_COLUMNS_SCHEMA = pa.schema(
     {
         **dict.fromkeys(("audio_path", "may_show", "audio_unused", "file_checksum", "track"), pa.string()),
         **dict.fromkeys(_NEWER_STATISTICS, pa.float64()),
         **dict.fromkeys(("box", "leap_marks"), pa.list_(pa.float64())),
+        "prefer_audio_file": pa.bool_(),
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES_TYPE,

@@ -90,7 +90,7 @@ def check_frames(probed, numbers, gaps=(), rate=10):
 
 
 def check_click(probed, at_s=3.5, within_s=0.003):
-    sound = read_voice_audio(probed, list_voice_sources(probed)[0], probed.pts_s[0] + at_s - 0.4, 0.8, 48_000)
+    sound = read_voice_audio(probed, next(iter(list_voice_sources(probed))), probed.pts_s[0] + at_s - 0.4, 0.8, 48_000)
     assert videos.first_click_s(sound) == pytest.approx(0.4, abs=within_s)
 
 

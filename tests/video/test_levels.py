@@ -43,6 +43,8 @@ def with_tracks(path, tracks, layout="mono"):
         ("7.1", [0.9] * 8),
         (None, [0.9, 0.9]),  # cameras do not name their channels
         (None, [0, 0, 0, 0.9]),
+        (None, [0, 0, 0, 0.9, 0, 0, 0, 0]),  # FFmpeg takes this channel for the subwoofer's
+        (None, [0] * 8 + [0.9]),  # and has no layout for nine
     ],
 )
 def test_a_voice_keeps_its_level_in_whichever_channels_it_is(tmp_path, layout, gains):
@@ -55,6 +57,20 @@ def test_a_voice_keeps_its_level_in_whichever_channels_it_is(tmp_path, layout, g
     stereo = read_sound(path, 0.1, 0.3)
     assert np.abs(stereo).max() < 1
     assert stereo.mean(axis=0).max() > 0.3
+
+
+def test_surround_has_the_standard_weights_in_stereo_and_in_mono(tmp_path):
+    """ITU-R BS.775 adds the centre and each side's surround at -3 dB, and drops the subwoofer."""
+    sound = np.random.default_rng(0).normal(0, 0.05, (6, 24_000)).astype(np.float32)
+    left, right, centre, _, back_left, back_right = sound
+    expected = np.stack([left + (centre + back_left) * 0.5**0.5, right + (centre + back_right) * 0.5**0.5])
+    with av.open(path := str(tmp_path / "x.wav"), "w") as container:
+        stream = container.add_stream("pcm_f32le", rate=48_000, layout="5.1")
+        frame = av.AudioFrame.from_ndarray(sound, format="fltp", layout="5.1")
+        frame.sample_rate = 48_000
+        container.mux([*stream.encode(frame), *stream.encode(None)])
+    np.testing.assert_allclose(read_sound(path, 0, 0.5), expected, atol=1e-5)
+    assert np.corrcoef(read_sound(path, 0, 0.5, max_channels=1)[0], expected.sum(axis=0))[0, 1] > 0.9999
 
 
 def test_ordinary_stereo_is_read_as_it_is_however_long(tmp_path):

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import av
 
+from faceloom.curation.audio.channel_activity import ChannelActivity
 from faceloom.curation.audio.config import QUIET_DB, TARGET_SPEECH_DB
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE
-from faceloom.curation.audio.voice_search import ChannelActivity, load_speech_finder
+from faceloom.curation.audio.voice_search import load_speech_finder
 from faceloom.errors import UserError
 from faceloom.exports.prompts.words import NO_SPEECH_SENTENCE
 from faceloom.exports.targets.rows import Fault

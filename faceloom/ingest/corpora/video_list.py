@@ -186,10 +186,12 @@ class _ClipRowConverter:
         clips = self._make_clips(row, footage, is_cropped=is_cropped)
         if self._audio_heading is None:
             return clips
-        return [
-            replace(clip, audio_path=read_audio_path(row, self._audio_heading, self._folder, videos.misplaced_finder))
-            for clip in clips
-        ]
+        audio_path = read_audio_path(row, self._audio_heading, self._folder, videos.misplaced_finder)
+
+        # A saved manifest also names the files that were only found beside their videos, and says which these are.
+        heading = self._layout.named.get("prefer_audio_file")
+        is_preferred = row.read(heading, truth) if heading else bool(audio_path) or None
+        return [replace(clip, audio_path=audio_path, prefer_audio_file=is_preferred) for clip in clips]
 
     def _make_clips(self, row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
         """Create the entries of one row, given a ``(path, start, end)`` for each. An already cropped video gets no box."""

@@ -40,7 +40,7 @@ _COLUMN_ALIASES: Columns = {
     "fps": ("frame_rate",),
 }
 """Maps the standard name of each column that is not a time to its other known names."""
-_MANIFEST_COLUMNS = ("source_key", "single_shot", "labels", "may_show")
+_MANIFEST_COLUMNS = ("source_key", "single_shot", "labels", "may_show", "prefer_audio_file")
 """Further columns that a manifest has if it was saved as CSV, apart from ``dataset``."""
 _PATH_FALLBACKS = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),

@@ -12,6 +12,7 @@ server can tell when its cached result is out of date.
 
 import math
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -61,7 +62,14 @@ from faceloom.video.probe import Probe
 
 _LEDGER_COLUMNS = [
     *dict.fromkeys(
-        [*receipts.COLUMNS, *time_table.COLUMNS, *SPAN_LEDGER_COLUMNS, *curated_source.COLUMNS, "combed_share"]
+        [
+            *receipts.COLUMNS,
+            *time_table.COLUMNS,
+            *SPAN_LEDGER_COLUMNS,
+            *curated_source.COLUMNS,
+            "combed_share",
+            "prefer_audio_file",
+        ]
     )
 ]
 SAMPLE_FILE = "sample.mp4"
@@ -301,6 +309,7 @@ class MediaLookup:
         """
         assert self._opened_source is not None
         clip, source_cache = self._opened_source
+        clip = replace(clip, prefer_audio_file=self.row.get("prefer_audio_file"))
 
         # ``with_audio`` records its timings in a ``StepClock``, which is discarded here.
         if clip.audio_path:

@@ -16,7 +16,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.audio.voice_search import VOICE_KEY, find_voice, load_speech_finder
+from faceloom.curation.audio.voice_search import VOICE_KEY, VoiceSearch, load_speech_finder
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.migrations.samples import align_meta_times
@@ -104,9 +104,9 @@ def read_stretch_audio(lookup: MediaLookup, probed: Probe, start_s: float, durat
         # file.
         if config.find and (probed := lookup.with_audio_file(probed)).has_audio:
             try:
-                voice_source = find_voice(probed, start_s, duration_s, config, load_speech_finder(VOICE_KEY))
+                voice_source = VoiceSearch(probed, config, load_speech_finder(VOICE_KEY)).find(start_s, duration_s)
             except UserError:  # This machine lacks the speech detector, so take the likeliest file.
-                voice_source = VoiceSource(any(candidate.from_file for candidate in list_voice_sources(probed)[:1]))
+                voice_source = VoiceSource(next(iter(list_voice_sources(probed)), voice_source).from_file)
         return read_voice_audio(probed, voice_source, start_s, duration_s)
     return None
 

@@ -16,7 +16,7 @@ by seconds.
 """
 
 
-def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Probe:
+def with_audio_file(probed: Probe, path: str, *, is_preferred: bool = True) -> Probe:
     """Return a copy of a video's probe that also has the audio of a separate file.
 
     The audio and the video are taken to start together, as when FFmpeg merges them.
@@ -24,8 +24,8 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
     Args:
         probed: The properties of the video.
         path: The local audio file.
-        is_beside: The file was found next to the video under the same name, so it may be an extract of the video's
-            audio. If its sample rate is lower, the video's own audio is then preferred.
+        is_preferred: The user has asked for this file. Otherwise it was only found beside the video, and may be a
+            backup or an extract of the video's audio.
 
     Raises:
         UnpairedError: If the file is missing, unreadable or not an audio file, or if its length does not match the
@@ -34,7 +34,7 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
     try:
         if not Path(path).is_file():
             raise UnpairedError("does not exist; restore it, or correct its path")
-        start_s, audio_s, rate = _read_audio_timing(path)
+        start_s, audio_s = _read_audio_timing(path)
     except (av.FFmpegError, OSError) as error:
         raise UnpairedError(f"cannot be read ({error.strerror}); download or convert it again") from None
 
@@ -50,12 +50,7 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
             f"lasts {audio_s:.1f} s, but the video lasts {video_s:.1f} s; if they belong together, trim them to the "
             "same length"
         )
-    with open_footage(probed.path) as container:
-        is_extract = is_beside and any(track.codec_context.rate > rate for track in list_audio_tracks(container))
-
-    # The arguments are the path, the seconds to add to a video time to get the same moment in the audio file, and
-    # whether the file is preferred to the video's own tracks.
-    audio_file = AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
+    audio_file = AudioFile(path, start_s - float(probed.pts_s[0]), is_preferred, video_has_audio=probed.has_audio)
     return replace(probed, has_audio=True, audio_file=audio_file)
 
 
@@ -65,8 +60,8 @@ def has_only_audio(path: str) -> bool:
         return bool(container.streams.audio) and find_video_stream(container) is None
 
 
-def _read_audio_timing(path: str) -> tuple[float, float, int]:
-    """Return an audio file's start time and duration in seconds, and its sample rate.
+def _read_audio_timing(path: str) -> tuple[float, float]:
+    """Return an audio file's start time and duration in seconds.
 
     The duration is taken from the packets, because headers may only estimate it or omit it.
 
@@ -84,4 +79,4 @@ def _read_audio_timing(path: str) -> tuple[float, float, int]:
             if packet.pts is not None:
                 end_tick = max(end_tick, packet.pts + (packet.duration or 0))
         tick_s = float(track.time_base or 0)
-        return start_tick * tick_s, (end_tick - start_tick) * tick_s, track.codec_context.rate
+        return start_tick * tick_s, (end_tick - start_tick) * tick_s

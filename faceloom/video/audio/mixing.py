@@ -3,8 +3,9 @@
 Audio is float32 ``[channels, N]``, where 1 is full scale.
 """
 
-from collections.abc import Sequence
+from functools import cache
 
+import av
 import numpy as np
 
 SILENCE_AMPLITUDE = 0.001
@@ -16,8 +17,6 @@ _INVERTED_CORRELATION = -0.5
 """A channel whose correlation with the loudest one is lower counts as inverted. One that was wired the wrong way round
 is near -1.
 """
-_DOWNMIX_WEIGHTS = {"FC": 1.0, "FL": 0.5**0.5, "FR": 0.5**0.5, "LFE": 0.0}
-"""FFmpeg's channel weights for a mono downmix. Channels that are not listed have a weight of 0.5."""
 
 
 def peak_amplitude(sound: np.ndarray) -> float:
@@ -38,27 +37,60 @@ def align_polarity(sound: np.ndarray) -> np.ndarray:
     return np.where(is_inverted[:, None], -sound, sound) if is_inverted.any() else sound
 
 
-def mix_to_mono(sound: np.ndarray, channel_names: Sequence[str]) -> np.ndarray:
-    """Mix audio down to one channel, ``[1, N]``.
+def list_speaker_names(layout: av.AudioLayout) -> list[str]:
+    """Return FFmpeg's name for the loudspeaker of each channel, such as ``FL``, or [] if the file does not name them."""
+    names = [channel.name for channel in layout.channels]
+    return [] if "NONE" in names else names
 
-    Two channels are averaged, unless one of them is almost silent. A mix of more channels is scaled to be as loud as
-    the loudest of those that it includes.
+
+def mix_channels(sound: np.ndarray, layout: av.AudioLayout, num_channels: int) -> np.ndarray:
+    """Mix audio to one or two channels. Mono is always made from the stereo mix, so both have the same content.
+
+    Two channels are averaged, unless one of them is almost silent. The mono mix of more channels is scaled to be as loud
+    as the loudest of those that it includes.
 
     Args:
         sound: The audio, ``[channels, N]``.
-        channel_names: FFmpeg's name for each channel, such as ``FL``.
+        layout: The layout of its channels.
+        num_channels: The number of channels of the result. If it is 2, mono is duplicated.
     """
+    if len(sound) <= 2:
+        return _average_channels(sound) if num_channels == 1 else align_polarity(sound)[[0, -1]]
+
+    weights = _get_stereo_weights(layout.name)
+    is_included = weights.any(axis=0)
+    power = sound.var(axis=1)
+
+    # Without names, FFmpeg only guesses which channel is the subwoofer's. It must not drop the only one that is in use.
+    if not list_speaker_names(layout) and power[is_included].max() < _MIN_RELATIVE_POWER * power.max():
+        weights = np.where(is_included, weights, np.float32(0.5**0.5))
+    stereo = weights @ sound
+    if num_channels == 2:
+        return align_polarity(stereo)
+    mono = _average_channels(stereo)
+    return np.asarray(mono * np.sqrt(power[weights.any(axis=0)].max() / mono.var()) if mono.var() else mono)
+
+
+def _average_channels(sound: np.ndarray) -> np.ndarray:
+    """Return the mean ``[1, N]`` of those channels that are in use."""
     if len(sound) == 1:
         return sound
-    if len(sound) == 2:
-        power = sound.var(axis=1)
-        return np.asarray(
-            align_polarity(sound)[~(power < _MIN_RELATIVE_POWER * power.max())].mean(axis=0, keepdims=True)
-        )
-    weights = np.array([_DOWNMIX_WEIGHTS.get(name, 0.5) for name in channel_names], np.float32)
-    mixed_channels = align_polarity(sound[weights > 0])
-    mix = (weights[weights > 0, None] * mixed_channels).sum(axis=0, keepdims=True)
-    return np.asarray(mix * (mixed_channels.std(axis=1).max() / mix.std()) if mix.std() else mix)
+    power = sound.var(axis=1)
+    return np.asarray(align_polarity(sound)[~(power < _MIN_RELATIVE_POWER * power.max())].mean(axis=0, keepdims=True))
+
+
+@cache
+def _get_stereo_weights(layout_name: str) -> np.ndarray:
+    """Return the matrix ``[2, channels]`` with which FFmpeg mixes a layout to stereo, or equal weights if it has none."""
+    layout = av.AudioLayout(layout_name)
+    impulses = np.eye(layout.nb_channels, dtype=np.float32)
+    frame = av.AudioFrame.from_ndarray(impulses.reshape(1, -1), format="flt", layout=layout)
+    frame.sample_rate = 48_000
+    try:
+        (mixed,) = av.AudioResampler(format="flt", layout="stereo").resample(frame)
+    except av.FFmpegError:
+        return np.full((2, layout.nb_channels), 0.5**0.5, np.float32)
+    return mixed.to_ndarray().reshape(-1, 2).T.copy()
 
 
 def prevent_clipping(sound: np.ndarray) -> np.ndarray:

@@ -4,14 +4,15 @@ A :class:`RecordingSpan` has the ticks on the file's common timeline at which a 
 at which the next recording starts (``stop``). They are infinite at the ends of the file.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain, groupby
 from typing import Any
 
 import av
 import numpy as np
 
-from faceloom.video.audio.mixing import align_polarity, mix_to_mono, prevent_clipping
+from faceloom.video.audio.mixing import mix_channels, prevent_clipping
 from faceloom.video.containers import can_ignore_error, demux_with_recordings, is_broadcast_container, is_salvaged
 from faceloom.video.timeline import TICKS_PER_SECOND, RecordingSpan
 
@@ -68,6 +69,7 @@ def iter_track_blocks(
     joined: bool,
     rate: int,
     max_channels: int,
+    inputs: Sequence[int] = (),
 ) -> Iterator[Block]:
     """Yield the audio that a track has in a time span, as blocks in ascending order and without overlap.
 
@@ -79,6 +81,7 @@ def iter_track_blocks(
         joined: Whether the file consists of several concatenated recordings.
         rate: The sample rate of the result in Hz.
         max_channels: The maximum number of channels. Further channels are mixed down.
+        inputs: The indices of channels to yield as they are, instead of a mix. One that the track lacks is silent.
 
     Yields:
         The index of a block's first sample, and its samples as float32 ``[channels, n]``. Gaps in the track are not
@@ -87,19 +90,20 @@ def iter_track_blocks(
     num_channels = min(max_channels, track.codec_context.channels or max_channels)
     frames = _decode_audio_frames(container, track, start_s - _SETTLING_S, joined)
 
+    def mix(sound: np.ndarray, layout: av.AudioLayout) -> np.ndarray:
+        if inputs:
+            return np.stack([sound[index] if index < len(sound) else np.zeros_like(sound[0]) for index in inputs])
+        mixed = mix_channels(sound, layout, num_channels)
+        return prevent_clipping(mixed) if len(sound) > 2 or max_channels == 1 else mixed
+
     # ``position`` is the first output sample that no block has covered yet. Each run of frames with one recording and
     # format gets its own resampler, and ``end_s`` carries the time over from one run to the next.
     position = 0
     end_s = 0.0
     for (_, layout, *_), same_format_frames in groupby(frames, _get_format_key):
-        channel_names = [channel.name for channel in layout.channels]
-        downmix_to_stereo = len(channel_names) > 2 and num_channels == 2
         buffered_blocks: list[Block] = []
-        limit_peaks = downmix_to_stereo or max_channels == 1
         block_start = 0
-        for time_s, block in _resample_frames(
-            (frame for _, frame in same_format_frames), "stereo" if downmix_to_stereo else None, rate, end_s
-        ):
+        for time_s, block in _resample_frames((frame for _, frame in same_format_frames), rate, end_s):
             block_start = round((time_s - start_s) * rate)
             end_s = time_s + block.shape[1] / rate
             if block_start >= num_samples:
@@ -113,9 +117,9 @@ def iter_track_blocks(
                 buffered_blocks.append((first_sample, block[:, first_sample - block_start : stop_sample - block_start]))
                 position = stop_sample
                 if stop_sample - buffered_blocks[0][0] > _MIX_CHUNK_S * rate:
-                    yield from _mix_blocks(buffered_blocks, channel_names, num_channels, limit_peaks)
+                    yield from _mix_blocks(buffered_blocks, partial(mix, layout=layout))
                     buffered_blocks = []
-        yield from _mix_blocks(buffered_blocks, channel_names, num_channels, limit_peaks)
+        yield from _mix_blocks(buffered_blocks, partial(mix, layout=layout))
         if block_start >= num_samples:
             return
 
@@ -128,6 +132,7 @@ def iter_padded_blocks(
     joined: bool,
     rate: int,
     max_channels: int,
+    inputs: Sequence[int] = (),
 ) -> Iterator[np.ndarray]:
     """Yield ``num_samples`` of a track from ``start_s`` on, in blocks ``[channels, n]``, with silence in the track's
     gaps.
@@ -135,7 +140,8 @@ def iter_padded_blocks(
     Nothing is yielded if the track has no audio at all in that span. :func:`iter_track_blocks` describes the arguments.
     """
     position = num_channels = 0
-    for block_start, block in iter_track_blocks(container, track, start_s, num_samples, joined, rate, max_channels):
+    blocks = iter_track_blocks(container, track, start_s, num_samples, joined, rate, max_channels, inputs)
+    for block_start, block in blocks:
         num_channels = len(block)
         yield from _iter_silence(num_channels, block_start - position)
         yield block
@@ -161,26 +167,11 @@ def _get_format_key(item: tuple[RecordingSpan, av.AudioFrame]) -> tuple[Recordin
     return recording, frame.layout, frame.sample_rate, frame.format.name
 
 
-def _mix_blocks(blocks: list[Block], channel_names: list[str], num_channels: int, limit_peaks: bool) -> Iterator[Block]:
-    """Mix the channels of some blocks, with the same polarity and gain for all of them, and yield each block again.
-
-    Args:
-        blocks: The blocks, which have the same channels.
-        channel_names: FFmpeg's names for the channels of the source.
-        num_channels: The number of output channels. If the blocks have another number, each output channel gets the
-            mono mix.
-        limit_peaks: Turn the audio down if it would clip.
-    """
+def _mix_blocks(blocks: list[Block], mix: Callable[[np.ndarray], np.ndarray]) -> Iterator[Block]:
+    """Mix the channels of some blocks together, so that all get the same polarity and gain, and yield each block again."""
     if not blocks:
         return
-    sound = np.ascontiguousarray(np.concatenate([block for _, block in blocks], axis=1))
-    sound = (
-        align_polarity(sound)
-        if len(sound) == num_channels
-        else mix_to_mono(sound, channel_names).repeat(num_channels, axis=0)
-    )
-    if limit_peaks:
-        sound = prevent_clipping(sound)
+    sound = mix(np.ascontiguousarray(np.concatenate([block for _, block in blocks], axis=1)))
     for block_start, block in blocks:
         yield block_start, sound[:, : block.shape[1]]
         sound = sound[:, block.shape[1] :]
@@ -267,20 +258,17 @@ def _choose_audio_decoder(packet: "av.Packet[Any]", decoder: av.AudioCodecContex
     return new_decoder
 
 
-def _resample_frames(
-    frames: Iterable[av.AudioFrame], layout: str | None, rate: int, time_s: float
-) -> Iterator[tuple[float, np.ndarray]]:
+def _resample_frames(frames: Iterable[av.AudioFrame], rate: int, time_s: float) -> Iterator[tuple[float, np.ndarray]]:
     """Resample frames of one format, and yield ``(time in seconds, samples [channels, n])`` for each block.
 
     Blocks follow each other seamlessly, except where the frames' timestamps show a pause or a lasting drift.
 
     Args:
         frames: The decoded frames.
-        layout: The channel layout to convert to, or None to keep it.
         rate: The sample rate of the result in Hz.
         time_s: The time at which the frames of the previous format ended, or 0 if there were none.
     """
-    resampler = av.AudioResampler(format="flt", layout=layout, rate=rate)
+    resampler = av.AudioResampler(format="flt", rate=rate)
     num_drifting_frames = 0
     max_drift_s = _CHANGED_DRIFT_S if time_s else _GAP_S / 2
 

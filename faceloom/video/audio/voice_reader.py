@@ -2,13 +2,13 @@
 
 A :class:`VoiceSource` records this choice, so that the measures, the samples and the exports all get the same audio.
 
-A probe's ``audio_file`` is a separate file with the video's audio, if there is one, and that file's ``is_preferred``
-says whether it is preferred to the video's own tracks.
+A probe's ``audio_file`` is a separate file with the video's audio, if there is one.
 """
 
 from collections.abc import Iterator
 from typing import Literal
 
+import av
 import numpy as np
 
 from faceloom.video.audio.mixing import prevent_clipping
@@ -22,32 +22,31 @@ from faceloom.video.sample_video import sound_blocks
 _CHANNEL_ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
 
 
-def list_voice_sources(probed: Probe) -> list[VoiceSource]:
-    """Return one source for each audio track that may hold the voice, the most likely first.
+def list_voice_sources(probed: Probe) -> dict[VoiceSource, av.AudioLayout]:
+    """Return a source for each audio track that may hold the voice, with the track's layout, the likeliest first.
+
+    The video's own tracks come before those of its audio file, unless the user has asked for that file. Within a file,
+    the track that players choose by default comes first.
 
     Raises:
         av.FFmpegError: If the video or its audio file cannot be opened.
     """
 
-    def list_file_sources(path: str, from_file: bool) -> list[VoiceSource]:
+    def list_file_sources(path: str, from_file: bool) -> dict[VoiceSource, av.AudioLayout]:
         with open_footage(path) as container:
             stream_indices = [track.index for track in container.streams.audio]
-            track_indices = [stream_indices.index(track.index) for track in list_audio_tracks(container)]
+            layouts = {
+                stream_indices.index(track.index): track.codec_context.layout for track in list_audio_tracks(container)
+            }
 
         # A file's only usable track is left as None, the default, so that nothing has to be recorded for it.
-        return [
-            VoiceSource(from_file, track_index if len(track_indices) > 1 else None) for track_index in track_indices
-        ]
+        return {VoiceSource(from_file, index if len(layouts) > 1 else None): layouts[index] for index in layouts}
 
     video_sources = list_file_sources(probed.path, False)
-    audio_file = probed.audio_file
-    if audio_file is None:
+    if probed.audio_file is None:
         return video_sources
-    return (
-        list_file_sources(audio_file.path, True) + video_sources
-        if audio_file.is_preferred
-        else video_sources + list_file_sources(audio_file.path, True)
-    )
+    file_sources = list_file_sources(probed.audio_file.path, True)
+    return file_sources | video_sources if probed.audio_file.is_preferred else video_sources | file_sources
 
 
 def read_voice_audio(
@@ -68,7 +67,7 @@ def read_voice_audio(
         return None
     sound = np.concatenate(blocks, axis=1)
     # An exported clip may extend slightly beyond the shot for which its gain was chosen, and be louder there.
-    return prevent_clipping(sound) if voice_source.gain_db or voice_source.channel else sound
+    return prevent_clipping(sound) if voice_source.gain_db or voice_source.channel or voice_source.inputs else sound
 
 
 def iter_voice_blocks(
@@ -91,6 +90,20 @@ def iter_voice_blocks(
         rate: The sample rate of the result in Hz.
         max_channels: The maximum number of channels. Further channels are mixed down.
     """
+    # To pick or add the left and right channels, both must be decoded, even if the result is to be mono.
+    max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels
+    for block in iter_source_blocks(probed, voice_source, start_s, duration_s, rate, max_decoded_channels):
+        voice = on_channel(block, "both" if voice_source.inputs else voice_source.channel)
+        yield voice * np.float32(10 ** (voice_source.gain_db / 20)) if voice_source.gain_db else voice
+
+
+def iter_source_blocks(
+    probed: Probe, voice_source: VoiceSource, start_s: float, duration_s: float, rate: int, max_channels: Literal[1, 2]
+) -> Iterator[np.ndarray]:
+    """Yield the blocks of :func:`iter_voice_blocks` before channels are picked or added, and before the gain.
+
+    If the source has ``inputs``, a block has one row for each of them.
+    """
     # ``packets`` is set if the video is being salvaged.
     path = probed.path
     joined = probed.joined
@@ -99,29 +112,19 @@ def iter_voice_blocks(
         assert probed.audio_file is not None
         path = probed.audio_file.path
         joined = False
-        start_s = start_s + probed.audio_file.ahead_s
+        start_s = start_s + probed.audio_file.ahead_s + voice_source.lag_ms / 1000
 
-    # To pick or add channels, both must be decoded, even if the result is to be mono.
-    max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels
-
-    def iter_blocks_of_track(track_index: int) -> Iterator[np.ndarray]:
-        with open_footage(path, salvage=salvage) as container:
-            track = container.streams.audio[track_index]
-            yield from iter_padded_blocks(
-                container, track, start_s, round(duration_s * rate), joined, rate, max_decoded_channels
-            )
-
-    for block in (
-        sound_blocks(path, start_s, duration_s, joined, rate, max_decoded_channels, salvage=salvage)
-        if voice_source.track is None
-        else iter_blocks_of_track(voice_source.track)
-    ):
-        voice = on_channel(block, voice_source.channel)
-        yield voice * np.float32(10 ** (voice_source.gain_db / 20)) if voice_source.gain_db else voice
+    if voice_source.track is None and not voice_source.inputs:
+        yield from sound_blocks(path, start_s, duration_s, joined, rate, max_channels, salvage=salvage)
+        return
+    with open_footage(path, salvage=salvage) as container:
+        index = voice_source.track
+        track = list_audio_tracks(container)[0] if index is None else container.streams.audio[index]
+        yield from iter_padded_blocks(
+            container, track, start_s, round(duration_s * rate), joined, rate, max_channels, voice_source.inputs
+        )
 
 
 def on_channel(sound: np.ndarray, channel: Channel | None) -> np.ndarray:
-    """Reduce audio, ``[1 or 2, N]``, to one channel or the sum of both, ``[1, N]``. If ``channel`` is None, return it
-    unchanged.
-    """
+    """Reduce audio to one channel or the sum of all, ``[1, N]``. If ``channel`` is None, return it unchanged."""
     return sound if channel is None else np.asarray(sound[_CHANNEL_ROWS[channel]].sum(axis=0, keepdims=True))

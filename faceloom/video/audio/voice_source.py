@@ -23,6 +23,13 @@ class VoiceSource:
     The result is then mono. None keeps the channels.
     """
     gain_db: float = 0.0
+    inputs: tuple[int, ...] = ()
+    """The indices, from 0, of the channels to add up, if the track has more than two and they are not a surround mix.
+
+    The result is then mono.
+    """
+    lag_ms: int = 0
+    """How much later the separate audio file has each sound than the video's own track. It is read that much later."""
 
     def to_meta(self) -> dict[str, Any]:
         """Return the entries for a sample's ``meta.json``, one for each field that differs from its default."""
@@ -31,4 +38,5 @@ class VoiceSource:
     @classmethod
     def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
         """Restore the voice source from a sample's ``meta.json``."""
-        return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
+        values = {name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()}
+        return cls(**values | {"inputs": tuple(values["inputs"])})

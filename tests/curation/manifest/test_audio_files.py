@@ -2,6 +2,7 @@
 
 import pyarrow.parquet as pq
 import pytest
+from pyarrow import csv
 
 from faceloom.builder.sources.listing import list_footage
 
@@ -73,3 +74,18 @@ def test_a_list_may_name_the_audio(tmp_path, heading, cell, columns, audio):
     (tmp_path / "footage/list.csv").write_text(f"video,{heading}\na.mp4,{cell}\nb.mp4,\n")
     pairs, _ = listed(tmp_path, ["a.mp4", "b.mp4", "clean/a.wav"], "list.csv", columns)
     assert pairs == {"a.mp4": audio, "b.mp4": None}
+
+
+def test_only_a_list_insists_on_a_file_and_a_saved_manifest_remembers_that(tmp_path):
+    def read_manifest(given):
+        listed(tmp_path, ["a.mp4", "a.wav"], given)
+        return pq.read_table(tmp_path / "clips.parquet")
+
+    (tmp_path / "footage").mkdir()
+    (tmp_path / "footage/list.csv").write_text("video,audio\na.mp4,a.wav\n")
+    for given, expected in (None, None), ("list.csv", True):
+        manifest = read_manifest(given)
+        csv.write_csv(manifest.drop_columns("box"), tmp_path / "footage/saved.csv")
+        for rows in manifest, read_manifest("saved.csv"):
+            assert rows["prefer_audio_file"].to_pylist() == [expected]
+            assert "prefer" not in str(rows["labels"])

@@ -171,6 +171,7 @@ def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(f
         *("overlay_share", "passer_share", "headroom", "off_centre", "ungraded", "yaw_p10_deg"),  # and only in a build
         *("audio_only", "no_audio", "audio_gain_db", "photo_distance", "combed_share", "damaged", "photo"),
         *("slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"),
+        "audio_replaced",
         "expression_strength",
         "identity_similarity",
         "identity_shift_cm",

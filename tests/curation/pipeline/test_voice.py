@@ -3,15 +3,12 @@
 import json
 from dataclasses import replace
 
-import av
 import fsspec
 import numpy as np
 import pytest
 
 from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.builder.summary.audio_notes import describe_audio_issues
-from faceloom.curation.audio.config import VoiceConfig
-from faceloom.curation.audio.voice_search import find_voice, load_speech_finder
 from faceloom.curation.clock import StepClock
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
@@ -23,68 +20,32 @@ from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.audio_file import with_audio_file
-from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.video.errors import UnpairedError
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.curation.datasets import record_of
+from tests.curation.pipeline.voice_files import (
+    FIRST,
+    FRAMES,
+    MUSIC,
+    NOTHING,
+    RATE,
+    TIME,
+    db,
+    found,
+    likeness,
+    read_voice,
+    write,
+)
 from tests.exports.numbered_footage import dataset_of, export
 from tests.lean import load_lean
-from tests.videos import add_audio, add_video
-
-RATE, FPS, FIRST, FRAMES = 48_000, 12, 48, 54
-SECONDS = FRAMES / FPS
-GREY = [np.full((32, 32, 3), 90, np.uint8)] * FRAMES
-TIME = np.arange(round(SECONDS * RATE)) / RATE
-MUSIC = sum(0.08 * np.sin(2 * np.pi * hz * TIME) for hz in (220, 277, 330))
-NOTHING = 0 * MUSIC
 
 
 @pytest.fixture(scope="module")
 def voice():
-    """At -23 dB."""
-    fetched.model("silero_vad")
-    sound = read_sound(str(fetched.model("demo/two_men.mp4")), FIRST / FPS, SECONDS, max_channels=1)[0]
-    return sound * 10 ** (-23 / 20) / sound.std()
-
-
-def write(path, *tracks, frames=GREY, codec="flac", rate=RATE, clock_s=0):
-    """A file with these ``tracks``, each a list of channels."""
-    with av.open(str(path), "w") as container:
-        layouts = [{1: "mono", 2: "stereo", 6: "5.1"}[len(track)] for track in tracks]
-        streams = [add_audio(container, codec, rate, layout=layout) for layout in layouts]
-        if frames:
-            video = add_video(container, "libx264", FPS, {"preset": "ultrafast", "crf": "14"})
-            video.height, video.width = frames[0].shape[:2]
-            for number, pixels in enumerate(frames):
-                frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")
-                frame.pts = number + clock_s * FPS
-                container.mux(video.encode(frame))
-            container.mux(video.encode(None))
-        for stream, track, layout in zip(streams, tracks, layouts, strict=True):
-            frame = av.AudioFrame.from_ndarray(np.array(track, np.float32), format="fltp", layout=layout)
-            frame.sample_rate, frame.pts = RATE, 0
-            container.mux([*stream.encode(frame), *stream.encode(None)])
-    return str(path)
-
-
-def found(probed, **settings):
-    """The hearing, and what is heard with it."""
-    span = float(probed.pts_s[0]), SECONDS
-    hearing = find_voice(probed, *span, VoiceConfig(find=True, **settings), load_speech_finder("this test"))
-    return hearing, read_voice_audio(probed, hearing, *span)
-
-
-def db(sound):
-    return 20 * np.log10(sound.std())
-
-
-def likeness(sound, voice):
-    """Near 1 only if every channel is the voice, to the sample."""
-    count = min(sound.shape[1], len(voice))
-    return min(np.corrcoef(channel[:count], voice[:count])[0, 1] for channel in sound)
+    return read_voice()
 
 
 @pytest.mark.parametrize(
@@ -97,7 +58,7 @@ def likeness(sound, voice):
         (lambda v: [[0.08 * v, v]], VoiceSource(channel="right")),
         (lambda v: [[2 * MUSIC, v]], VoiceSource(channel="right")),
         (lambda v: [[NOTHING, NOTHING, v, *[NOTHING] * 3]], VoiceSource()),
-        (lambda v: [[v, *[NOTHING] * 5]], VoiceSource(channel="left")),
+        (lambda v: [[v, *[NOTHING] * 5]], VoiceSource(inputs=(0,))),
         (lambda v: [[MUSIC, MUSIC], [v]], VoiceSource(track=1)),
         (lambda v: [[0.1 * v], [MUSIC], [v]], VoiceSource(track=2)),
         (lambda v: [[v, v], [2 * v[::-1]]], VoiceSource(track=0)),
@@ -144,18 +105,6 @@ def test_an_audio_file_begins_with_the_first_frame(tmp_path, voice, name, codec)
     assert hearing == VoiceSource(from_file=True)
     lag = np.correlate(sound[0, RATE - 2400 : 2 * RATE + 2400], voice[RATE : 2 * RATE]).argmax() - 2400
     assert abs(lag) < 0.008 * RATE
-
-
-def test_the_videos_own_voice_is_preferred_only_to_an_extract_or_to_music(tmp_path, voice):
-    video = probe(write(tmp_path / "a.mkv", [voice]))
-    for sound, rate, is_beside, taken in (
-        (voice, RATE, True, True),
-        (voice, 16_000, False, True),
-        (voice, 16_000, True, False),
-        (MUSIC, RATE, True, False),
-    ):
-        file = write(tmp_path / "a.flac", [sound], frames=None, rate=rate)
-        assert found(with_audio_file(video, file, is_beside=is_beside))[0].from_file == taken
 
 
 def test_an_audio_file_that_does_not_fit_is_refused(tmp_path, voice):
