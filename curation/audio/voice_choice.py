@@ -48,7 +48,7 @@ class VoiceOption:
     Attributes:
         source: How to read it, with the channel that has the voice in the video as a whole.
         level_db: The usual level of its speech, in dB of full scale.
-        is_backup: Whether it has the same words as the winner.
+        is_backup: Whether it has the same words as an earlier option.
     """
 
     source: VoiceSource
@@ -113,12 +113,16 @@ def choose_voice(probed: Probe, finder: SpeechFinder) -> VoiceChoice:
     winner = _choose_cleanest(in_file if is_file_preferred else with_speech)
     lag_ms = 0 if is_file_preferred else _measure_file_lag_ms(with_speech)
 
-    # Other people's microphones come before other recordings of the winner's words. Other words at the same time are
-    # a dub or a commentary, which no shot may get.
+    # Keep the cleanest microphone of each other person, and after these the further recordings of anybody's words.
+    # Other words at the same time are a dub or a commentary, which no shot may get.
     others = [candidate for candidate in with_speech if candidate is not winner]
-    backups = [candidate for candidate in others if winner.has_same_words(candidate)]
-    partners = [candidate for candidate in others if candidate not in backups and not winner.talks_over(candidate)]
-    partners.sort(key=lambda candidate: -winner.compare(candidate).cleaner_by_db)
+    microphones = [winner]
+    backups = []
+    for candidate in sorted(others, key=lambda other: -winner.compare(other).cleaner_by_db):
+        if any(microphone.has_same_words(candidate) for microphone in microphones):
+            backups.append(candidate)
+        elif not winner.talks_over(candidate):
+            microphones.append(candidate)
     without_speech = [candidate for candidate in candidates if candidate not in with_speech]
     options = [
         VoiceOption(
@@ -126,7 +130,7 @@ def choose_voice(probed: Probe, finder: SpeechFinder) -> VoiceChoice:
             (candidate if candidate.activity.speech_s else winner).activity.level_db,
             is_backup=candidate in backups,
         )
-        for candidate in (winner, *partners, *backups, *without_speech)
+        for candidate in (*microphones, *backups, *without_speech)
     ]
     return VoiceChoice(options[0].source, options)
 

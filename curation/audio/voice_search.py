@@ -30,7 +30,7 @@ _MAX_PEAK_DB = -2.0
 _MIN_PARTNER_VOICE_DB = -6.0
 """A channel is added only for speech of at least this level, relative to its usual one. Fainter speech may be echo."""
 _MIN_BACKUP_VOICE_DB = 6.0
-"""The same for a channel that usually hears the winner's words from afar, and so is much louder if its owner speaks."""
+"""The same for a channel that usually hears another's words from afar, and so is much louder if its owner speaks."""
 
 
 @cache

@@ -132,9 +132,10 @@ def test_reuse_computes_no_analysis_but_the_fixed_backlight_lips_and_panels(run,
     analysis, released = (read_analysis(dataset, answers) for dataset in (Path("again/dataset"), DATASET))
     lights, released_lights = pop_backlight(analysis), pop_backlight(released)
     # The panels are found and the faces are tracked again, and the results of measures are keyed by the landmarks.
-    renewed = {"panels", "tracks", "measures"}
+    # The voice is chosen again too.
+    renewed = {"panels", "tracks", "measures", "hearings"}
     measures = {row["measure"] for (_, name), rows in released.items() if name == "measures" for row in rows}
-    assert {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", *measures}
+    assert {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", "hearings", *measures}
     assert computed.count("backlight") == len(released_lights)
     assert analysis.keys() == released.keys()
     for (video, name), rows in analysis.items():

@@ -182,8 +182,8 @@ def test_reuse_computes_only_the_panels_and_cuts_the_same_takes(run, monkeypatch
 
     done(run(*TAKES, "--out", "again", "--reuse", "takes"))
 
-    # That release stored no turns, and did not keep listeners apart in takes.
-    assert {"panels"} <= set(computed) <= {"panels", "speaker", "sound"}
+    # That release stored no turns, chose the voice for each shot, and did not keep listeners apart in takes.
+    assert {"panels"} <= set(computed) <= {"panels", "hearings", "speaker", "sound"}
     made, released = (
         {path.name: len(read_frames(path)) for path in Path(build).glob("export/clips/*.mp4")}
         for build in ("again", "takes")
