@@ -135,7 +135,9 @@ def test_reuse_computes_no_analysis_but_the_fixed_backlight_lips_and_panels(run,
     # The voice is chosen again too.
     renewed = {"panels", "tracks", "measures", "hearings"}
     measures = {row["measure"] for (_, name), rows in released.items() if name == "measures" for row in rows}
-    assert {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", "hearings", *measures}
+    assert (
+        {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", "hearings", *measures}
+    )
     assert computed.count("backlight") == len(released_lights)
     assert analysis.keys() == released.keys()
     for (video, name), rows in analysis.items():
