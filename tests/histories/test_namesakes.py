@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
+from unittest.mock import patch
 
 from hypothesis import note
 from hypothesis import strategies as st
@@ -195,7 +196,9 @@ class NamesakeHistory(RuleBasedStateMachine):
             assert [take for take, _ in studio.trained()] == own_takes
         builds = [studio.out for studio in self.apart.values()]
         self.succeed(self.apart["jan"], "copies", builds[1])
-        samples = list(faceloom.open(builds).torch(["video.mp4"]))
+        # A stranger is taken down from one build only. Past the refusal of such a mix, the namesake must still be there.
+        with patch("faceloom.usable.takedowns.refuse_unshared_takedowns"):
+            samples = list(faceloom.open(builds).torch(["video.mp4"]))
         assert sorted(recognise(bytes(sample["video.mp4"])) for sample in samples) == sorted({*self.takes.values()})
         assert len({sample["__key__"] for sample in samples}) == len(samples)
 
