@@ -20,6 +20,10 @@ def list_outdated_settings(config: CurationConfig) -> Iterator[str]:
     if config.export.seconds and not config.sound.measure:
         yield "sound."
 
+    # Earlier releases did not end the takes of the generic targets where another voice begins.
+    if config.export.takes and config.measures.get("speaker", {}).get("max_listening_s") is None:
+        yield from ("measures.speaker.max_", "sound.allow_silent")
+
 
 def accept_missing_copies(dataset: Path) -> None:
     """Let a dataset without an inventory lack its table of copies: its release may have been killed before it searched."""

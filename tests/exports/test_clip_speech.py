@@ -9,10 +9,12 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.audio.clip_speech import SPEECH_KEYS, choose_clip_role
 from faceloom.curation.audio.roles import LISTENING_REASON
 from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.audio.transcript import TimedWord, Transcript
+from faceloom.curation.rules.table import first_failure
 from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import find_fragment, store_record
 from faceloom.exports.plan import prepare
@@ -102,6 +104,21 @@ def test_a_take_with_another_voice_is_a_marked_listener_or_left_out(tmp_path, mo
     assert (row["outcome"], row["message"], row["speech_role"]) == expected
     roles = [json.loads(path.read_text())["speech_role"] for path in tmp_path.glob("out/clips/*.json")]
     assert roles == [*filter(None, expected[2:])]
+
+
+@pytest.mark.parametrize(
+    ("overrides", "rule"),
+    [
+        ([], None),
+        (["sound.min_speech_share=0.5"], "speaker_listens"),
+        (["measures.speaker.max_listening_s=1"], "speaker_listens"),
+    ],
+)
+def test_a_generic_take_may_be_a_listener_unless_the_user_limits_that(overrides, rule):
+    config = BuildRecipe("webdataset", {"frames": "take"}, overrides=overrides).make_config()
+    failure = first_failure({"speaker_speaking_s": 0.0, "speaker_listening_s": 3.0}, config)
+    assert (failure and failure.rule) == rule
+    assert first_failure({"speaker_speaking_s": 5.0, "speaker_listening_s": 10.0}, config).rule == "speaker_listens"
 
 
 @pytest.fixture

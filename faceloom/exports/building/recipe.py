@@ -15,6 +15,7 @@ from faceloom.config import values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.config import CLIP_ENCODING, ExportConfig
+from faceloom.curation.measure.sound_limits import has_limits
 from faceloom.curation.planning.hardware import choose_transcript_defaults
 from faceloom.curation.recipe import Recipe
 from faceloom.curation.selection.clip_lengths import count_analysed_frames, count_window_frames
@@ -122,9 +123,10 @@ class TrainerRecipe:
         if needs_single_voice(target, are_takes=are_takes) and not self.options.other_voices:
             # Takes end where these limits fail, and clips that the export would leave out are not worth encoding.
             tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
-            if (
-                not target.uses_audio and user_config.sound.measure
-            ):  # A generic target keeps listeners, with their role.
+
+            # A generic target keeps listeners, with their role, unless the user's own limits are meant to reject them.
+            has_own_limits = has_limits(user_config.sound) or _limits_listening(user_config)
+            if not target.uses_audio and user_config.sound.measure and not has_own_limits:
                 tree["sound"]["allow_silent"] = True
         if target.has_transcripts:
             tree["measures"]["transcript"] = {}
@@ -207,6 +209,11 @@ class TrainerRecipe:
                 new_config = resolve_recipe_config(recipe, config)
                 return (recipe, new_config) if new_config.window.frames < config.window.frames else None
         return None
+
+
+def _limits_listening(config: CurationConfig) -> bool:
+    """Return whether the settings limit the time for which a person may listen."""
+    return config.measures.get("speaker", {}).get("max_listening_s") is not None
 
 
 def recover_trainer_recipe(record: ExportRecord, config: CurationConfig) -> BuildRecipe:
