@@ -100,8 +100,8 @@ class SegmentReader:
         # The landmarks of a track share the worker's memory budget with the cached frames.
         track_mib = len(segment.sampling.indices) * TRACK_BYTES / 2**20
         self.reader = SharedReader(segment.probed, track_mib, config.run.face.kept_mib, export_fps)
-        self._current_shot = segment.sampling
-        """The sampling of the shot whose census was requested last."""
+        self._shots = [segment.sampling]
+        """The sampling of the segment, and then of each shot whose census was requested."""
         self.full_pass = FullPass(segment, self.reader, store, config, clock)
         """The results that need every source frame."""
         self._overlays = OverlayReader(segment, self.reader, self.full_pass, store, tools, config, clock)
@@ -167,7 +167,7 @@ class SegmentReader:
         max_people = math.inf if of_crowd else character.max_people
         wants_silhouettes = character.silhouettes
         inset_finder = InsetFinder()
-        self._current_shot = sampling
+        self._shots.append(sampling)
 
         def read_frames() -> Iterator[np.ndarray]:
             self._plan_census(sampling)
@@ -431,7 +431,7 @@ class SegmentReader:
         def run_tracker() -> Sightings:
             # Cache the frames of the whole shot, which its other face tracks read too. If they do not all fit, prefer
             # those that the overlay search will need.
-            shot = self._current_shot
+            shot = next(shot for shot in reversed(self._shots) if sampling.times_s[0] in shot.times_s)
             self.reader.plan_span(
                 shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.find else ()
             )

@@ -24,10 +24,7 @@ class ShotAnalysis:
     deferred_trackers: Mapping[AnalysedFaceTrack, Callable[[], AnalysedFaceTrack]] = field(default_factory=dict)
 
     def list_others(self, face_track: AnalysedFaceTrack) -> OtherPeople:
-        """Return the people other than ``face_track``, for the measures that score windows.
-
-        Read them before the next shot is analysed.
-        """
+        """Return the people other than ``face_track``, for the measures that score windows."""
         return OtherPeople(
             lambda: [
                 *(

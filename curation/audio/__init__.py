@@ -6,4 +6,5 @@ The measures in ``curation/measure/`` call these modules, and ``faceloom/video/a
 ``lip_sync.py`` and ``syncnet.py`` compare lips with audio, ``turns.py`` finds who speaks when, and ``transcriber.py``
 runs Whisper. ``stored_turns.py`` is the stored form of the turns, from which ``clip_speech.py`` derives a clip's role and
 masks. ``acoustics.py`` and ``music.py`` rate the recording.
+``recording_sync.py`` decides a video's offset between lips and audio.
 """

@@ -53,6 +53,11 @@ _MAX_DEVIATIONS = 2.0
 _OUT_OF_SYNC_PENALTY = 0.35
 """By how many nats per step a delay beyond :data:`IN_SYNC_MS` must score better than one within it."""
 
+_TREND_RADIUS_STEPS = 45
+"""The radius of the running mean that is subtracted from the features before they are matched."""
+_POWER_FLOOR = 0.1
+"""Added to the local power when features are normalised, so that noise is not scaled up."""
+
 
 class Delay(NamedTuple):
     """The estimated delay between lips and audio.
@@ -153,22 +158,17 @@ class LipSync:
             )
         return np.array(scores)
 
-    def delay(self, lips: np.ndarray, sound: np.ndarray, *, refine: bool = False) -> Delay:
+    def delay(self, lips: np.ndarray, sound: np.ndarray) -> Delay:
         """Return the delay with the best score, interpolated between steps. The inputs are those of :meth:`scores`.
 
-        Args:
-            refine: Move the delay to the nearest peak of the scores. Otherwise, a delay that is a little larger than
-                :data:`IN_SYNC_MS` may be reported as about that limit. The gain is not affected.
+        This serves to fit and evaluate models. Shifts are decided by :mod:`faceloom.curation.audio.recording_sync`.
         """
         scores = self.scores(lips, sound)
         delays = np.arange(-MAX_STEPS, MAX_STEPS + 1)
         # Nearly all footage is in sync, so a delay beyond that needs better evidence.
         is_out_of_sync = np.abs(delays) * 1000 / STEPS_PER_S > IN_SYNC_MS
         best = int((scores - _OUT_OF_SYNC_PENALTY * is_out_of_sync).argmax())
-        gain = float(scores[best])
-        while refine and scores[best] < (neighbours := scores[max(best - 1, 0) : best + 2]).max():
-            best = max(best - 1, 0) + int(neighbours.argmax())
-        return Delay(float(delays[best] + _interpolate_peak(scores, best)) * 1000 / STEPS_PER_S, gain)
+        return Delay(float(delays[best] + _interpolate_peak(scores, best)) * 1000 / STEPS_PER_S, float(scores[best]))
 
 
 def lip_features(shape: np.ndarray, times_s: np.ndarray, start_s: float, steps: int) -> np.ndarray:
@@ -221,6 +221,22 @@ def sound_features(sound: np.ndarray) -> np.ndarray:
     bands = bands.reshape(len(bands), _NUM_BANDS, 2).mean(axis=2)
     bands -= bands.mean(axis=0)
     return _stack_context(bands / max(float(bands.std()), _MIN_LOG_POWER_STD), _AUDIO_CONTEXT_STEPS)
+
+
+def normalise_locally(values: np.ndarray) -> np.ndarray:
+    """Remove the slow trend from ``values[steps, K]`` and normalise their power in each second, so that soft speech
+    counts as much as loud speech.
+    """
+    # Whatever lasts longer than a few words is a property of the person or of their turn, so subtract it.
+    values = values - compute_running_mean(values.T, _TREND_RADIUS_STEPS).T
+    power = compute_running_mean((values**2).mean(axis=1), STEPS_PER_S // 2)
+    return np.asarray(np.clip(values / np.sqrt(power + _POWER_FLOOR)[:, None], -_MAX_DEVIATIONS, _MAX_DEVIATIONS))
+
+
+def compute_running_mean(values: np.ndarray, radius: int) -> np.ndarray:
+    """Average each entry of the last axis with ``radius`` neighbours on both sides. The ends are mirrored."""
+    padded = np.pad(values, [*[(0, 0)] * (values.ndim - 1), (radius, radius)], mode="symmetric")
+    return np.asarray(np.lib.stride_tricks.sliding_window_view(padded, 2 * radius + 1, axis=-1).mean(axis=-1))
 
 
 def _make_mel_filters() -> np.ndarray:

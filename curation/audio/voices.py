@@ -31,6 +31,7 @@ from faceloom.curation.audio.lip_sync import (
     STEPS_PER_S,
     LipSync,
     lip_features,
+    normalise_locally,
     sound_features,
 )
 from faceloom.curation.audio.sync_fit import speech_in_steps
@@ -56,10 +57,6 @@ _SECOND_MATCH = 0.55
 """The expected match of a second speaker's lips."""
 _MATCH_VARIANCE = 0.25
 """The assumed variance of the mean match over one second."""
-_TREND_RADIUS_STEPS = 45
-"""The radius of the running mean that is subtracted from the features before they are matched."""
-_POWER_FLOOR = 0.1
-"""Added to the local power when features are normalised, so that noise is not scaled up."""
 _TALK_FLUTTER_CM = 0.016
 """The mean flutter above which lips count as talking, provided that they also open far."""
 _FAINT_FLUTTER_CM = 0.012
@@ -150,7 +147,7 @@ def attribute_voices(
         probabilities: The speech detector's output for this audio.
         start_s: The time at which the audio begins, on the time axis of the lips.
     """
-    audio_values = _normalise_locally(sound_features(audio) @ lip_sync.sound)
+    audio_values = normalise_locally(sound_features(audio) @ lip_sync.sound)
     num_steps = len(audio_values)
     speech_fraction = _average_per_moment(speech_in_steps(probabilities, num_steps))
 
@@ -260,7 +257,7 @@ def _compute_lip_evidence(
     # pairs.
     r = lip_sync.correlations
     lip_values = (
-        _normalise_locally(lip_features(shape, times_s, start_s, num_steps) @ lip_sync.lips)
+        normalise_locally(lip_features(shape, times_s, start_s, num_steps) @ lip_sync.lips)
         * is_known[:, None]
         * (r / (1 - r**2))
     )
@@ -381,16 +378,6 @@ def _compute_match_evidence(match: np.ndarray, expected_match: float) -> np.ndar
     with the mean 0.
     """
     return np.asarray((match - expected_match / 2) * expected_match / _MATCH_VARIANCE)
-
-
-def _normalise_locally(values: np.ndarray) -> np.ndarray:
-    """Remove the slow trend from ``values[steps, K]`` and normalise their power in each second, so that soft speech
-    counts as much as loud speech.
-    """
-    # Whatever lasts longer than a few words is a property of the person or of their turn, so subtract it.
-    values = values - _get_neighbourhoods(values.T, _TREND_RADIUS_STEPS).mean(axis=-1).T
-    power = _get_neighbourhoods((values**2).mean(axis=1), STEPS_PER_S // 2).mean(axis=-1)
-    return np.asarray(np.clip(values / np.sqrt(power + _POWER_FLOOR)[:, None], -2, 2))
 
 
 def _get_neighbourhoods(values: np.ndarray, radius: int) -> np.ndarray:

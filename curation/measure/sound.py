@@ -1,20 +1,27 @@
 """The measure ``sound``, which detects speech and checks whether the lips match it.
 
-A window is too short for this check, so the statistics describe the shot around it. With ``own_turns``, they describe
+A window is too short to judge, so the fractions of speech describe the shot around it. With ``own_turns``, they describe
 the person's *turn* instead, the part of the shot in which no other voice is heard.
 
-Lips and audio are compared by a small linear model (:class:`LipSync`), or optionally by SyncNet. Both estimate the
-offset between them, and a score called *gain* for how well they match.
+The offset between lips and audio, and a score called *gain* for how well they match, are read from the decision for the
+whole video (:mod:`faceloom.curation.audio.recording_sync`). Optionally, SyncNet estimates both for each window.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from pydantic import Field, model_validator
 
-from faceloom.curation.audio.lip_sync import MIN_GAIN, LipSync, lip_features, sound_features
+from faceloom.curation.audio.lip_sync import LipSync
+from faceloom.curation.audio.recording_sync import (
+    NO_EVIDENCE,
+    SyncDecision,
+    SyncEvidence,
+    decide_sync,
+    measure_evidence,
+)
 from faceloom.curation.audio.roles import TURNS_REVISION, is_silent_or_listening
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.base import Limit
@@ -35,8 +42,10 @@ SYNCNET_FILE = "syncnet"
 SYNCNET_KEY = "sound.syncnet"
 """The config key that enables SyncNet."""
 
+_NOTICEABLE_OFFSET_MS = 80.0
+"""Viewers do not notice a smaller offset between lips and audio."""
 _MAX_COMPARED_S = 16.0
-"""The longest span over which lips and audio are compared. A longer one is slower and hardly more reliable."""
+"""The longest span around a window in which the voice is judged."""
 _MIN_SPEECH_FRACTION = 0.5
 """The fraction of a span that must have speech for lips and audio to be compared."""
 _MIN_FACE_FRACTION = 0.9
@@ -72,11 +81,11 @@ class SoundConfig(PackagedMeasure):
     fix_sync: bool = False
     """Whether to shift the audio of a sample if it is out of sync with the lips."""
     max_unfixed_ms: float | None = Field(None, gt=0)
-    """An offset larger than this, in ms, is corrected even if ``sync_gain`` is below 0.3, so that no larger measured
-    offset remains in a sample. Requires ``fix_sync``."""
+    """A measured offset larger than this, in ms, is corrected. Offsets above 80 ms are corrected in any case. Requires
+    ``fix_sync``."""
     refine_offset: bool = Field(False, exclude_if=lambda refine: not refine)
-    """Whether to measure offsets just above 120 ms exactly. Otherwise they may be reported as 130 ms. A build turns this
-    on for models that need the sync to the frame."""
+    """Whether ``max_unfixed_ms`` was chosen for a model that needs the sync to the frame, so that an export corrects
+    nothing further. A build sets this itself."""
     sync_fit: str | None = None
     """A lip-sync model that ``faceloom calibrate --sync`` has fitted to your own footage. All workers must be able to
     read the file."""
@@ -85,11 +94,11 @@ class SoundConfig(PackagedMeasure):
     SyncNet's confidence."""
     own_turns: bool = False
     """Whether the statistics cover only the person's own speaking turn instead of the whole shot, so that the turns of
-    a dialogue pass. For a window that contains another voice, only the fraction of speech (``speech_share``) is then
-    measured, and lip sync is not. To reject such windows, add the measure ``speaker``."""
+    a dialogue pass. For a window that contains another voice, the lips are then not judged.
+    To reject such windows, add the measure ``speaker``."""
     allow_silent: bool = False
-    """Whether a window passes if the person is silent or only listening. Such a window has no ``sound`` statistics, and
-    is exempt from ``measures.speaker.max_listening_s``. ``build --silent-share`` turns this on."""
+    """Whether a window passes if the person is silent or only listening. Such a window gets only its video's
+    ``sync_offset_ms``, and is exempt from ``measures.speaker.max_listening_s``. ``build --silent-share`` turns this on."""
 
     name = "sound"
     statistics = {
@@ -138,11 +147,11 @@ class SoundConfig(PackagedMeasure):
         "required": ("determines whether videos without audio are filtered", ("speech_share", "no_audio")),
         "sync_fit": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
-        "refine_offset": ("determines how the lips are compared with the audio", ("sync_offset_ms",)),
         "own_turns": ("determines which part of the shot is measured", tuple(statistics)),
         "allow_silent": ("determines whether silent people are filtered", tuple(statistics)),
         "fix_sync": ("shifts the audio of samples, and rejects nothing", ()),
         "max_unfixed_ms": ("determines which offsets are corrected", ()),
+        "refine_offset": ("determines which offsets are corrected", ()),
     }
     window_inputs = ("others", "voice")
 
@@ -164,6 +173,11 @@ class SoundConfig(PackagedMeasure):
         SyncNet(file)  # Validate the file now, or a wrong one would fail only in the workers.
         return [*super().weight_hashes(), file_sha256(file), *turns_revision]
 
+    @classmethod
+    def make_window_key(cls, window: SourceWindow, hash_shot: Callable[[Shot], str]) -> list[object]:
+        """Return the part of a cache key that identifies ``window``, and the sync that was decided for its face."""
+        return super().make_window_key(window, hash_shot) + ([window.shot.sync] if window.shot.sync else [])
+
     def load(self, device: str) -> "SoundTools":
         """Load the speech detector and the models that compare lips and audio."""
         return SoundTools.load(self)
@@ -181,11 +195,14 @@ class SoundConfig(PackagedMeasure):
             defaults["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
             return defaults
+        frames = window.start, window.start + window.length
+        # A listener's audio is shifted like that of the speaker, so every window gets the offset.
+        offset = _read_offset(window.shot, _get_span_s(window.shot, *frames), self.loaded)
         if self.allow_silent and self._is_silent(window):
-            return dict.fromkeys(self.statistics)
+            return dict.fromkeys(self.statistics) | offset
         if self.own_turns:
-            return defaults | _measure_turn(window, self.loaded, self.weight_versions.lip_sync)
-        return defaults | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
+            return defaults | offset | _measure_turn(window, self.loaded, self.weight_versions.lip_sync)
+        return defaults | sound_statistics(window.shot, *frames, self.loaded)
 
     def _is_silent(self, window: SourceWindow) -> bool:
         """Return whether the person is silent or only listens.
@@ -197,6 +214,14 @@ class SoundConfig(PackagedMeasure):
             window.audio() if is_silent_or_listening(speaker_results["role"], speaker_results["speaking_s"]) else None
         )
         return audio is not None and peak_amplitude(audio) > SILENCE_AMPLITUDE
+
+    def choose_delay_ms(self, offset_ms: float | None) -> float:
+        """Return the delay that corrects a measured offset, or 0 if the audio is left unchanged.
+
+        A negative delay moves the audio earlier.
+        """
+        max_unfixed_ms = min(_NOTICEABLE_OFFSET_MS, self.max_unfixed_ms or _NOTICEABLE_OFFSET_MS)
+        return offset_ms if self.fix_sync and offset_ms is not None and abs(offset_ms) > max_unfixed_ms else 0.0
 
     def read_fit(self) -> LipSync:
         """Load the lip-sync model from ``sync_fit``, or else Faceloom's own."""
@@ -234,7 +259,6 @@ class SoundTools:
     sync: LipSync
     syncnet: "SyncNet | None" = None
     """If present, SyncNet compares lips and audio in place of ``sync``."""
-    refine_offset: bool = False
 
     @classmethod
     def load(cls, config: SoundConfig) -> "SoundTools":
@@ -246,21 +270,23 @@ class SoundTools:
             from faceloom.curation.audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
-        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet, config.refine_offset)
+        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet)
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
     """Return the statistics of the audio around the frames ``[start, stop)`` of ``shot``. Unknown statistics are omitted.
 
-    The fractions of speech and of speech with still lips cover the whole shot. The sync is measured on up to 16 s of it.
+    The fractions of speech and of speech with still lips cover the whole shot. The voice is judged on up to 16 s of it.
     """
     activity = _get_shot_activity(shot, tools)
     if activity is None:
         return {}
+    window_s = _get_span_s(shot, start, stop)
     return {
         "speech_share": float(activity.speech.mean()),
         "still_lips_share": float((activity.speech & activity.still).mean()),
-        **_sync(shot, activity, _get_span_s(shot, start, stop), _get_span_s(shot, 0, len(shot.times_s)), tools),
+        **_read_offset(shot, window_s, tools),
+        **_judge_voice(shot, activity, window_s, _get_span_s(shot, 0, len(shot.times_s)), tools),
     }
 
 
@@ -288,8 +314,40 @@ def _measure_turn(window: SourceWindow, tools: SoundTools, version: int) -> dict
         return speech_statistics
     still_statistics = {"still_lips_share": float((activity.speech & activity.still)[audio_frames].mean())}
     return (
-        speech_statistics | still_statistics | _sync(shot, activity, window_s, turn_s, tools, _MIN_TURN_SPEECH_FRACTION)
+        speech_statistics
+        | still_statistics
+        | _judge_voice(shot, activity, window_s, turn_s, tools, _MIN_TURN_SPEECH_FRACTION)
     )
+
+
+def measure_shot_sync(shot: Shot, model: LipSync) -> SyncEvidence:
+    """Compare the lips in a whole shot with its audio. The result is empty if no audio can be decoded."""
+    import av
+
+    from faceloom.video.audio import voice_reader
+
+    start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
+    try:
+        audio = voice_reader.read_voice_audio(shot.probed, shot.voice_source, start_s, stop_s - start_s, SOUND_RATE, 1)
+    except av.FFmpegError, ValueError:
+        return NO_EVIDENCE
+    if audio is None:
+        return NO_EVIDENCE
+    return measure_evidence(model, measure_shot_lips(shot).shape, shot.times_s, audio[0])
+
+
+def _get_shot_sync(shot: Shot, model: LipSync) -> SyncDecision:
+    """Return the sync that was decided for the video. A shot that is measured without its video is decided alone."""
+    if shot.sync is None and "_sync" not in shot.memo:
+        (shot.memo["_sync"],) = decide_sync([measure_shot_sync(shot, model)])
+    decision: SyncDecision = shot.sync or shot.memo["_sync"]
+    return decision
+
+
+def _read_offset(shot: Shot, window_s: tuple[float, float], tools: SoundTools) -> dict[str, float]:
+    """Return the ``sync_offset_ms`` of a window, or nothing if it is unknown or left to SyncNet."""
+    offset_ms = None if tools.syncnet else _get_shot_sync(shot, tools.sync).get_offset_ms(*window_s)
+    return {} if offset_ms is None else {"sync_offset_ms": offset_ms}
 
 
 @dataclass(frozen=True, eq=False)
@@ -356,7 +414,7 @@ def _find_still_lips(shot: Shot, gap_cm: np.ndarray, num_audio_frames: int) -> n
     return np.asarray((high - low < _MAX_STILL_RANGE_CM)[np.searchsorted(times_s[1:], audio_times_s)])
 
 
-def _sync(
+def _judge_voice(
     shot: Shot,
     activity: _ShotActivity,
     window_s: tuple[float, float],
@@ -364,14 +422,14 @@ def _sync(
     tools: SoundTools,
     min_speech_fraction: float = _MIN_SPEECH_FRACTION,
 ) -> dict[str, float]:
-    """Compare lips and audio over up to :data:`_MAX_COMPARED_S` seconds around a window.
+    """Judge whether the voice belongs to the lips, over up to :data:`_MAX_COMPARED_S` seconds around a window.
 
     Args:
         window_s: The start and end of the window.
         bounds_s: The start and end of the shot or turn, within which the compared span must lie.
 
     Returns:
-        ``sync_gain``, and ``sync_offset_ms`` if the gain is high enough for the offset to mean anything. The result is
+        ``sync_gain``, and with SyncNet also ``sync_offset_ms``, if its confidence is high enough. The result is
         empty if there is no audio, too little speech, or too few frames with the face.
     """
     from faceloom.video.audio import voice_reader
@@ -389,22 +447,19 @@ def _sync(
     if is_speech.mean() < min_speech_fraction or has_face.mean() < _MIN_FACE_FRACTION:
         return {}
 
+    if tools.syncnet is None:
+        gain = _get_shot_sync(shot, tools.sync).get_gain(start_s, stop_s)
+        return {} if gain is None else {"sync_gain": gain}
+
+    from faceloom.curation.audio.syncnet_input import MIN_CONFIDENCE, PICTURES_PER_S
+
     audio = voice_reader.read_voice_audio(probed, shot.voice_source, start_s, stop_s - start_s, SOUND_RATE, 1)
     if audio is None:
         return {}
-    if tools.syncnet is None:
-        audio_features = sound_features(audio[0])
-        lip_motion = lip_features(activity.lips[is_compared], times_s[is_compared], start_s, len(audio_features))
-        delay = tools.sync.delay(lip_motion, audio_features, refine=tools.refine_offset)
-        min_gain = MIN_GAIN
-    else:
-        from faceloom.curation.audio.syncnet_input import MIN_CONFIDENCE, PICTURES_PER_S
-
-        face_times_s = start_s + np.arange(audio.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
-        faces = _crop_syncnet_faces(shot, np.flatnonzero(is_compared)[has_face], face_times_s)
-        delay = tools.syncnet.delay(faces, audio[0])
-        min_gain = MIN_CONFIDENCE
-    offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= min_gain else {}
+    face_times_s = start_s + np.arange(audio.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
+    faces = _crop_syncnet_faces(shot, np.flatnonzero(is_compared)[has_face], face_times_s)
+    delay = tools.syncnet.delay(faces, audio[0])
+    offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= MIN_CONFIDENCE else {}
     return {"sync_gain": delay.gain, **offset}
 
 

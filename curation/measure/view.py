@@ -17,6 +17,7 @@ from faceloom.landmarks.record import LandmarkRecord, to_crop
 from faceloom.video.audio.voice_source import VoiceSource
 
 if TYPE_CHECKING:
+    from faceloom.curation.audio.recording_sync import SyncDecision
     from faceloom.curation.crop.window import CropWindow
     from faceloom.landmarks.landmarker import Region
     from faceloom.video.frame_reader import FrameReader
@@ -124,6 +125,8 @@ class Shot:
     """The split-screen panel that holds the face, in px of the source. Everything outside it is ignored."""
     is_alone: bool = False
     """Whether the face is in a panel that shows no other face."""
+    sync: "SyncDecision | None" = None
+    """The lip sync of this face, as it was decided for the whole video. None if it was not decided."""
 
 
 @dataclass(eq=False)

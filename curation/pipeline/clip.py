@@ -1,6 +1,6 @@
 """Turn one input video into samples. :meth:`VideoPipeline.select_from_segments` is the main path of curation."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -11,6 +11,7 @@ from faceloom.curation.analysis.photos import analyse_photo
 from faceloom.curation.analysis.segment_analyser import SegmentAnalyser
 from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.analysis.segments import SourceSegment
+from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
@@ -32,6 +33,7 @@ from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.curation.selection.measures import create_measure_factory
 from faceloom.curation.selection.photos import select_photo
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.sync import VideoSync, needs_video_sync
 from faceloom.curation.selection.trims import ReviewerTrimApplier
 from faceloom.curation.selection.voice_sources import StoredVoiceSearch
 from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
@@ -93,6 +95,8 @@ class VideoPipeline:
         self._readers = VideoReaders()
         self._extractor: SampleExtractor | None = None
         """Extracts the windows of :attr:`selection`. Each attempt gets a new one, which discards the drafts of the last."""
+        self._sync: VideoSync | None = None
+        """The lip sync of the present attempt."""
         # Each face track gets its own list of measures. With a store, they are wrapped so that their results are
         # cached.
         loaded_measures = None if self._tools is None else self._tools.measures(config)
@@ -127,27 +131,25 @@ class VideoPipeline:
         # A video that is too short for a full window may be allowed a lower `window.min_frames`.
         self._config = self._config.fit_to_take(_compute_duration_s(segments))
         self._extractor = self._create_extractor()
+        self._sync = VideoSync(self._store, self._config, self._voices.resolve)
         reviewer_trims = ReviewerTrimApplier(self._reviewer_trims, self._config)
         create_trim_judge = partial(self._create_judge, all_statistics=True)
         tiled_shots: list[Sequence[TiledFaceTrack]] = []
 
-        # 1. Segments, in chronological order.
-        for segment in sorted(segments, key=lambda segment: segment.sampling.times_s[0]):
-            analyser = self._create_analyser(segment)
+        # Steps 1 to 4 run one shot at a time, so that its frames are still in memory for the next steps. But a shot is
+        # too short to tell its lip sync, so a video with audio has all its faces tracked first.
+        shots: Iterable[tuple[SegmentAnalyser, ShotAnalysis]] = self._analyse_shots(segments)
+        if any(needs_video_sync(segment.probed, self._config) for segment in segments):
+            shots = list(shots)
+            with self._clock.step("sound"):
+                self._sync.decide(track for _, shot in shots for track in shot.face_tracks)
 
-            # 2. Shots, one at a time, so that their frames are still in memory for the next steps.
-            for found_shot in analyser.find_shots():
-                # 3. The people in the shot.
-                people = analyser.find_people(found_shot)
-
-                # 4. Their landmarks.
-                shot = analyser.track_landmarks(people)
-
-                # 5. Windows, and 6. their crops. The rules and measures judge a window as it is cropped. Without
-                # models, no sample is extracted, so ``brief`` skips the fingerprints and the details of rejections.
-                tiled_face_tracks = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
-                tiled_shots.append(reviewer_trims.apply(shot, tiled_face_tracks, analyser, create_trim_judge))
-            self.decoder = FrameReader.decoder
+        for analyser, shot in shots:
+            # 5. Windows, and 6. their crops. The rules and measures judge a window as it is cropped. Without models, no
+            # sample is extracted, so ``brief`` skips the fingerprints and the details of rejections.
+            self._readers.switch_to(analyser.footage)
+            tiled_face_tracks = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
+            tiled_shots.append(reviewer_trims.apply(shot, tiled_face_tracks, analyser, create_trim_judge))
         tiled_shots = [*relabel_margins(tiled_shots)]
         self.on_shots([[tiled.face_track for tiled in shot] for shot in tiled_shots])
 
@@ -155,6 +157,21 @@ class VideoPipeline:
         selection = select_every_second(self._clip, [tiled for shot in tiled_shots for tiled in shot], self._config)
         self.selection = replace(selection, tried_trims=reviewer_trims.refusals)
         return self.selection
+
+    def _analyse_shots(self, segments: Sequence[SourceSegment]) -> Iterator[tuple[SegmentAnalyser, ShotAnalysis]]:
+        """Yield each shot with its tracked faces, together with the analyser of its segment."""
+        # 1. Segments, in chronological order.
+        for segment in sorted(segments, key=lambda segment: segment.sampling.times_s[0]):
+            analyser = self._create_analyser(segment)
+
+            # 2. Shots.
+            for found_shot in analyser.find_shots():
+                # 3. The people in the shot.
+                people = analyser.find_people(found_shot)
+
+                # 4. Their landmarks.
+                yield analyser, analyser.track_landmarks(people)
+            self.decoder = FrameReader.decoder
 
     def extract(self, chosen: ChosenWindow, clock: StepClock) -> Draft:
         """Crop and encode one window of :attr:`selection`, and return its draft. The time is recorded in ``clock``."""
@@ -265,6 +282,7 @@ class VideoPipeline:
         assert face_track.followed is not None
         assert self._readers.current is not None
         assert self._extractor is not None
+        assert self._sync is not None
         reader = self._readers.current.reader
         measures = self._measures()
         extract_early = partial(self._extractor.extract_early, face_track)
@@ -285,6 +303,7 @@ class VideoPipeline:
             all_statistics=all_statistics,
             others=others,
             resolve_voice_source=self._voices.resolve,
+            sync=self._sync.find_decision(face_track),
             on_taken=extract_early,
             prober=prober,
         )

@@ -30,16 +30,23 @@ class VideoReaders:
 
     def switch_to(self, footage: SegmentReader) -> None:
         """Make ``footage`` the current reader. This frees the previous one's frames, unless both read sub-segments."""
+        previous = self.current
+        if footage is previous:
+            return
         self._was_transparent = self.has_transparency
         self.current = footage
 
         # A deinterlacing plan covers only the frames of its own sub-segment, which therefore cannot share a cache.
-        if SKIPPED_KEY in footage.segment.statistics and footage.segment.probed.combing is None:
-            if self._segment_readers:
-                footage.reader.take_over_cache(self._segment_readers[-1])
-            self._segment_readers.append(footage.reader)
+        is_shared = SKIPPED_KEY in footage.segment.statistics and footage.segment.probed.combing is None
+        if is_shared and previous is not None and previous.reader in self._segment_readers:
+            footage.reader.take_over_cache(previous.reader)
         else:
             self.forget_segments()
+            # The previous reader may be used again later, so its memory is not freed by itself.
+            if previous is not None:
+                previous.reader.release()
+        if is_shared:
+            self._segment_readers.append(footage.reader)
 
     def forget_segments(self) -> None:
         """Drop the readers of earlier sub-segments, so that the next one starts with an empty cache."""

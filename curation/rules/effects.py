@@ -252,7 +252,7 @@ EFFECTS: tuple[Effect, ...] = (
         ("voice",),
         "measurement",
         "controls which audio is used, and its gain",
-        stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db", "audio_replaced"}),
+        stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db", "audio_replaced", "audio_moved_ms"}),
     ),
     Effect(
         ("weights.lip_sync",),

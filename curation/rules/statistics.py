@@ -148,6 +148,9 @@ _TABLE = (
         "audio_gain_db", "dB", "window", "with voice.find: by how much the quiet speech of the shot is turned up"
     ),
     Statistic("audio_replaced", "0/1", "window", "with an audio file: it is read instead of the video's own audio"),
+    Statistic(
+        "audio_moved_ms", "ms", "window", "with sound.fix_sync: by how much the audio is delayed to match the lips"
+    ),
     # The built-in measures declare their own statistics.
     *(
         Statistic(name, unit, "window", meaning)

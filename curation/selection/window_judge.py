@@ -12,6 +12,7 @@ from typing import Protocol
 import numpy as np
 
 from faceloom.curation.analysis.tracked_face import TrackedFace
+from faceloom.curation.audio.recording_sync import SyncDecision
 from faceloom.curation.audio.roles import describe_other_voice
 from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.clock import StepClock
@@ -45,11 +46,18 @@ class ShotViews:
         probed: The metadata of the source file.
         max_gap: For how many frames the face may be lost without ending a shot.
         hear: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
+        sync: The lip sync that was decided for the face.
     """
 
     def __init__(
-        self, tracked_face: TrackedFace, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None
+        self,
+        tracked_face: TrackedFace,
+        probed: Probe,
+        max_gap: int,
+        hear: VoiceSourceResolver | None = None,
+        sync: SyncDecision | None = None,
     ) -> None:
+        self._sync = sync
         self._tracked_face = tracked_face
         self._probed = probed
         self._hear = hear
@@ -82,6 +90,7 @@ class ShotViews:
                 skin=tracked_face.track.skin[frames],
                 panel=panel,
                 is_alone=bool(panel) and tracked_face.is_alone,
+                sync=self._sync,
             )
         return self._shots_by_start[shot_start], window.start - shot_start
 
@@ -120,6 +129,7 @@ class WindowJudge:
         all_statistics: Run every measure, even on a window that is already rejected.
         others: The tracks of the other people in the frame.
         resolve_voice_source: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
+        sync: The lip sync that was decided for the face.
         on_taken: A callback for accepted windows. The judge only stores it for the code that accepts them.
         prober: Checks the crop of a passing window for overlays, such as logos. Without it, that check is skipped.
     """
@@ -137,6 +147,7 @@ class WindowJudge:
         all_statistics: bool = False,
         others: Iterable[Shot] = (),
         resolve_voice_source: VoiceSourceResolver | None = None,
+        sync: SyncDecision | None = None,
         on_taken: Callable[[Candidate], None] = lambda _: None,
         prober: CropProber | None = None,
     ) -> None:
@@ -145,7 +156,7 @@ class WindowJudge:
         self.tracked_face = tracked_face
         self.statistics = statistics
         self.config = config
-        self._shots = ShotViews(tracked_face, probed, config.character.max_gap, resolve_voice_source)
+        self._shots = ShotViews(tracked_face, probed, config.character.max_gap, resolve_voice_source, sync)
         self._reader = reader
         self.clock = clock
         self._prober = prober
@@ -217,7 +228,9 @@ class WindowJudge:
 
             # Once the lip sync has been measured, later measures must know by how much the sample's audio will be
             # shifted.
-            view.audio_moved_s = get_audio_delay_ms(replace(window, statistics=statistics), config) / 1000
+            if delay_ms := get_audio_delay_ms(replace(window, statistics=statistics), config):
+                statistics["audio_moved_ms"] = delay_ms
+                view.audio_moved_s = delay_ms / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return statistics
 

@@ -111,6 +111,7 @@ def write_fragment(
     with_speech: bool = False,
     silence: bool = False,
     with_roles: bool = False,
+    with_shifts: bool = False,
 ) -> None:
     """Write the results of extraction to a block's fragment, atomically. The existing rows of other clips are kept.
 
@@ -119,6 +120,7 @@ def write_fragment(
     Args:
         with_sizes: Store each clip's width and height. This is for exports with a model's own sizes.
         with_lengths: Store each clip's number of frames. This is for exports with several lengths.
+        with_shifts: Store by how much each clip's audio was shifted. This is for exports with audio.
         with_origins: Store where reference images and voices come from.
         with_speech: Store the :data:`SPOKEN` columns. This is for prompts that quote speech.
         silence: Store whether the person is silent or listens. This is for exports with ``--silent-share``.
@@ -149,6 +151,7 @@ def write_fragment(
             "caption": extraction.clip.caption,
             **dict(zip(_SIZE_COLUMNS, extraction.size or (), strict=False)),
             "frames": extraction.frames,
+            "audio_moved_ms": extraction.audio_moved_ms,
             "silence": extraction.clip.silence,
             **{key: value for key, value in (extraction.clip.speech or {}).items() if value},
             TRIM_COLUMN: extraction.clip.trim_id,
@@ -161,7 +164,7 @@ def write_fragment(
 
     # Choose the columns. Cells of other columns are dropped when the table is built. `TRIM_COLUMN` holds the id of the
     # review decision, for a clip that a reviewer has trimmed by hand.
-    integer_columns = [*_SIZE_COLUMNS] * with_sizes + ["frames"] * with_lengths
+    integer_columns = [*_SIZE_COLUMNS] * with_sizes + ["frames"] * with_lengths + ["audio_moved_ms"] * with_shifts
     fields = [
         *SCHEMA,
         *((name, pa.int32()) for name in integer_columns),

@@ -126,6 +126,12 @@ class SharedReader(FrameReader):
         self.memory.plan()
         earlier.cursor = None
 
+    def release(self) -> None:
+        """Free the cached frames and close the decoder. The reader can still be used, and then decodes again."""
+        self.kept.clear()
+        self.memory.plan()
+        self.cursor = None
+
     def plan_span(self, sampled_indices: np.ndarray, priority_indices: Indices) -> None:
         """Plan to cache the sampled frames of a span and, if there is an export, the frames between them.
 

@@ -53,6 +53,7 @@ _NEWER_STATISTICS = (
     "photo",
     "expression_strength",
     "audio_replaced",
+    "audio_moved_ms",
 )
 NEWER_COLUMNS_SCHEMA = pa.schema(
     {

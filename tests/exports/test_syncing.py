@@ -55,7 +55,9 @@ def measure_advance_s(folder, draft, trainer, late_s):
     with wave.open(str(file)) as sound:
         exported = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(np.float32)
     lags = scipy.signal.correlation_lags(len(original), len(exported))
-    return lags[scipy.signal.correlate(original, exported).argmax()] / RATE - meta["pts_s"][0]
+    advance_s = lags[scipy.signal.correlate(original, exported).argmax()] / RATE - meta["pts_s"][0]
+    assert outcome["audio_moved_ms"] == pytest.approx(-1000 * advance_s, abs=1)
+    return advance_s
 
 
 def test_real_speech_whose_sync_was_never_measured_ends_within_one_frame(tmp_path, draft):

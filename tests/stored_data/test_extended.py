@@ -136,9 +136,12 @@ def test_reuse_computes_no_analysis_but_the_fixed_backlight_lips_and_panels(run,
     renewed = {"panels", "tracks", "measures", "hearings"}
     measures = {row["measure"] for (_, name), rows in released.items() if name == "measures" for row in rows}
     assert (
-        {"panels", "tracks", "backlight"} <= set(computed) <= {"panels", "tracks", "backlight", "hearings", *measures}
+        {"panels", "tracks", "backlight"}
+        <= set(computed)
+        <= {"panels", "tracks", "backlight", "hearings", "sync", *measures}
     )
     assert computed.count("backlight") == len(released_lights)
+    analysis = {key: rows for key, rows in analysis.items() if key[1] != "sync"}  # The release has no such table.
     assert analysis.keys() == released.keys()
     for (video, name), rows in analysis.items():
         assert len(rows) == len(released[video, name]) if name in renewed else rows == released[video, name], name

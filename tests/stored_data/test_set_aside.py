@@ -46,7 +46,7 @@ def test_their_commands_change_no_clip_state_or_option(run, answers):
 def test_the_ledger_describes_its_columns_in_the_same_words():
     """They are stored in each fragment, so other words would give a begun build another checksum."""
     stored = pq.read_schema(DATASET / "ledger/part-00000.parquet")
-    newer_columns = ("expression_strength", "turns", "prefer_audio_file", "audio_replaced")
+    newer_columns = ("expression_strength", "turns", "prefer_audio_file", "audio_replaced", "audio_moved_ms")
     written = [(each.name, each.metadata) for each in SCHEMA if each.name not in newer_columns]
     assert written == [(each.name, each.metadata) for each in stored][: len(written)]
 

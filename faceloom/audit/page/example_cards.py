@@ -17,6 +17,7 @@ from faceloom.audit.page.export_media import get_exported_prompt, make_exported_
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
 from faceloom.audit.sources import WITHHELD_NOTE
+from faceloom.audit.sync_shifts import SHIFT_COLUMN, format_shift
 from faceloom.audit.thresholds.reviews import format_stretch_id
 from faceloom.curation.accounting.words import describe_stretch_outcome
 from faceloom.curation.audio.transcript import WORDS_COLUMN
@@ -96,6 +97,8 @@ def build_example_cards(
         if example.has_row_values:
             card["caption"] = caption
             card["texts"] = [[name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name)]
+            if example.rule == NO_RULE and row.get(SHIFT_COLUMN):
+                card["texts"].append(["audio shifted", format_shift(row[SHIFT_COLUMN])])
         cards.append(card)
         report_progress(f"{number} of {len(examples)} previews")
     return cards

@@ -67,6 +67,7 @@ class ExportBlockCommitter:
                 extractions,
                 with_sizes=record.crops is not None,
                 with_lengths=bool(record.shorter),
+                with_shifts=target.carries_audio,
                 with_origins=record.references,
                 with_speech=target.speech is not None,
                 silence=record.silent_share is not None,

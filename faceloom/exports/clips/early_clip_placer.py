@@ -162,7 +162,15 @@ class _EarlyClipTaker(ClipExtractor):
         self.taken.append(path)
 
         # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins
-        # of references, and the caption from which the prompt was built.
+        # of references, the caption from which the prompt was built, and the audio's shift.
         return Extraction(
-            prompted_clip, None, None, get_stored_crop(meta).size, checksums, early_clip.frames, {}, kept_sample.caption
+            prompted_clip,
+            None,
+            None,
+            get_stored_crop(meta).size,
+            checksums,
+            early_clip.frames,
+            {},
+            kept_sample.caption,
+            meta.get("audio_moved_ms", 0),
         )

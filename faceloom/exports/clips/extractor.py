@@ -227,7 +227,10 @@ class ClipExtractor:
             if details and "landmarks" in target.parts:
                 details |= POSE_TAGS
             write_caption(self.out, target, kept_sample, details)
-        return Extraction(kept_sample, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
+        written = Extraction(
+            kept_sample, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption
+        )
+        return replace(written, audio_moved_ms=spec.meta.get("audio_moved_ms", 0))
 
     def _mend_from_set_aside(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> Extraction | None:
         """Restore a set-aside clip without its source: reuse its own files, and give it new references, a new prompt,
@@ -289,7 +292,9 @@ class ClipExtractor:
             replace_origins(set_aside_files.get(target.file("caption", kept_sample.clip_id), b"{}"), origins)
         )
         write_caption(self.out, target, prompted_clip, details | {"caption": prompted_clip.caption})
-        return Extraction(prompted_clip, None, None, size, None, frames, origins, kept_sample.caption)
+        return Extraction(
+            prompted_clip, None, None, size, None, frames, origins, kept_sample.caption, row.get("audio_moved_ms")
+        )
 
     def _place_early_clip(self, kept_sample: KeptSample, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
         """Move the files of a sample's early clip into the export, and return their checksums.

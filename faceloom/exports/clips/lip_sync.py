@@ -1,18 +1,18 @@
 """Correct the lip sync of exported clips where curation has not done so, or not as exactly as the model needs.
 
-If curation has not measured the sync, it is measured while a clip is extracted. A build compares lips and audio over up to 16
-s of a shot. Here, only the landmarks of the clip's sample, a few seconds, are known. So an offset is corrected only if
-it is clear.
+An export reads the offsets that curation has decided. Only if the dataset has none is a clip's offset measured while it
+is extracted. Its sample, a few seconds, is then all the evidence, so fewer offsets are found than in a build.
 """
 
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, lip_features, lip_shape, sound_features
-from faceloom.curation.audio.speech import SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.lip_sync import LipSync, lip_shape
+from faceloom.curation.audio.recording_sync import MIN_SHOT_S, decide_sync, measure_evidence
+from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.selection.sync import is_clear_offset
+from faceloom.curation.measure.sound import SoundConfig
 from faceloom.exports.clips.takes import ClipSpec, KeptSample
 from faceloom.exports.targets.target import Target
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
@@ -23,13 +23,8 @@ from faceloom.video.audio.voice_source import VoiceSource
 from faceloom.weights.node_models import bring_to_node
 from faceloom.weights.own import WeightsConfig
 
-SYNC_MODELS = dict.fromkeys((SPEECH_FILE, "face_landmarker"), "the lip sync of exported clips")
+SYNC_MODELS = {"face_landmarker": "the lip sync of exported clips"}
 """The models that are needed, with their purpose, as :func:`bring_to_node` takes them."""
-
-_MIN_DURATION_S = 2 * MAX_STEPS / STEPS_PER_S
-"""The shortest time over which :class:`LipSync` can compare lips and audio."""
-_MIN_SPEECH_FRACTION = 0.5
-"""With less speech, the audio could match the lips by chance."""
 
 
 def lacks_sync(target: Target, config: CurationConfig) -> bool:
@@ -70,24 +65,22 @@ def find_audio_delay_ms(spec: ClipSpec, target: Target) -> int:
         return spec.kept.audio_delay_ms
     start_s = float(spec.landmarks_s[0])
     duration_s = float(spec.landmarks_s[-1]) - start_s
-    if spec.meta["audio"] != "kept" or duration_s < _MIN_DURATION_S:
+    if spec.meta["audio"] != "kept" or duration_s < MIN_SHOT_S:
         return 0
-    speech_finder, canonical, lip_sync = _load_models()
     audio = read_voice_audio(spec.probed, VoiceSource.from_meta(spec.meta), start_s, duration_s, SOUND_RATE, 1)
-    if audio is None or (speech_finder.probabilities([audio]) >= SPEECH).mean() < _MIN_SPEECH_FRACTION:
+    if audio is None:
         return 0
 
+    canonical, lip_sync = _load_models()
     width, height = spec.meta["source_wh"]
     shapes = lip_shape(metric_landmarks(dequantise(spec.landmarks), width, height, canonical).points)
-    audio_features = sound_features(audio[0])
-    lip_motion = lip_features(shapes, spec.landmarks_s, start_s, len(audio_features))
-    delay = lip_sync.delay(lip_motion, audio_features, refine=True)
-    return round(delay.offset_ms) if is_clear_offset(delay.offset_ms, delay.gain, target.max_offset_ms) else 0
+    (decision,) = decide_sync([measure_evidence(lip_sync, shapes, spec.landmarks_s, audio[0])])
+    sound = SoundConfig(fix_sync=True, max_unfixed_ms=target.max_offset_ms)
+    return round(sound.choose_delay_ms(decision.get_offset_ms()))
 
 
 @cache
-def _load_models() -> tuple[SpeechFinder, CanonicalFace, LipSync]:
-    """Load the speech detector, the canonical face and the lip-sync model, once per process."""
-    files = bring_to_node(SYNC_MODELS)
-    lip_sync = LipSync.read(version=WeightsConfig().lip_sync)
-    return SpeechFinder(files[SPEECH_FILE]), read_geometry(files["face_landmarker"]), lip_sync
+def _load_models() -> tuple[CanonicalFace, LipSync]:
+    """Load the canonical face and the lip-sync model, once per process."""
+    canonical = read_geometry(bring_to_node(SYNC_MODELS)["face_landmarker"])
+    return canonical, LipSync.read(version=WeightsConfig().lip_sync)

@@ -226,3 +226,5 @@ class Extraction:
     """Where the reference image and voice come from, if the export records that."""
     description: str | None = None
     """The caption from which the prompt was built."""
+    audio_moved_ms: int | None = None
+    """The delay that was added to the clip's audio to match the lips."""

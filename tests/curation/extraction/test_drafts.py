@@ -43,13 +43,11 @@ def drafted(tmp_path: Path, statistics: dict[str, float], *overrides: str, gain:
 @pytest.mark.parametrize(
     ("statistics", "overrides", "moved_ms"),
     [
-        ({"sync_offset_ms": 250.0, "sync_gain": 0.5}, ["sound.fix_sync=true"], 250),
-        ({"sync_offset_ms": -160.4, "sync_gain": 0.5}, ["sound.fix_sync=true"], -160),
-        # These may be errors of measurement.
-        ({"sync_offset_ms": 60.0, "sync_gain": 0.5}, ["sound.fix_sync=true"], None),
-        ({"sync_offset_ms": 250.0, "sync_gain": 0.2}, ["sound.fix_sync=true"], None),
-        ({"sync_offset_ms": 250.0, "sync_gain": 0.2}, ["sound.fix_sync=true", "sound.max_unfixed_ms=120"], 250),
-        ({"sync_offset_ms": 100.0, "sync_gain": 0.2}, ["sound.fix_sync=true", "sound.max_unfixed_ms=120"], None),
+        ({"sync_offset_ms": 250.0}, ["sound.fix_sync=true"], 250),
+        ({"sync_offset_ms": -160.4}, ["sound.fix_sync=true"], -160),
+        ({"sync_offset_ms": 60.0}, ["sound.fix_sync=true"], None),
+        ({"sync_offset_ms": 60.0}, ["sound.fix_sync=true", "sound.max_unfixed_ms=20"], 60),
+        ({"sync_offset_ms": 100.0}, ["sound.fix_sync=true", "sound.max_unfixed_ms=120"], 100),
         ({}, ["sound.fix_sync=true"], None),
         ({"sync_offset_ms": 250.0, "sync_gain": 0.5}, ["sound.measure=true"], None),
     ],

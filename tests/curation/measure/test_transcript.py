@@ -119,7 +119,7 @@ def test_whisper_is_not_asked_where_silero_hears_no_speech(level):
 
 def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_path, monkeypatch):
     moved_ms = 300
-    monkeypatch.setattr(sound, "_sync", lambda *_: {"sync_gain": 1.0, "sync_offset_ms": moved_ms})
+    monkeypatch.setattr(sound, "_read_offset", lambda *_: {"sync_offset_ms": moved_ms})
     path = videos.write(tmp_path / "man.mp4", [*man, *man[::-1]], rate=30, sound=talk(SPANS, 8, 48_000)[None])
     settings = ["sound.fix_sync=true", "window.longer_s=5.5", "sample_video.preset=ultrafast"]
     config = with_measures(load_lean("demo", settings), [ByPitch])

@@ -180,6 +180,7 @@ def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(f
         "face_text_share",
         "speech_share",
         "still_lips_share",
+        "audio_moved_ms",
         "sync_offset_ms",
         "sync_gain",
     }

@@ -63,7 +63,7 @@ def test_lips_that_come_later_than_the_sound_have_an_offset_above_0(
     someone = talker(8, 250)
     found = heard(video(tmp_path / name, someone, someone.sound, **how), someone).statistics(window(30))
     assert found["sync_offset_ms"] == pytest.approx(250, abs=70)
-    assert found["sync_gain"] > 1
+    assert found["sync_gain"] > 0.5
     assert found["speech_share"] > 0.9
     assert found["still_lips_share"] < 0.1
 
@@ -98,15 +98,16 @@ def test_a_voice_over_still_lips_is_told_from_speech(tmp_path: Path) -> None:
     assert sound.statistics(window(80))["still_lips_share"] < 0.1
 
 
-def test_lips_are_not_compared_with_little_speech_or_where_the_face_is_often_lost(tmp_path: Path) -> None:
+def test_a_voice_is_not_judged_with_little_speech_or_where_the_face_is_often_lost(tmp_path: Path) -> None:
     someone = talker(8)
     quiet = someone.sound.copy()
     quiet[:, quiet.shape[1] // 3 :] = 0
     found = heard(video(tmp_path / "quiet.mov", someone, quiet, sound_codec="pcm_s16le"), someone).statistics(window(0))
+    assert found.pop("sync_offset_ms") == pytest.approx(0, abs=70)
     assert found == {"speech_share": pytest.approx(1 / 3, abs=0.02), "still_lips_share": pytest.approx(0, abs=0.05)}
     someone.lips[3::5] = np.nan
     path = video(tmp_path / "lost.mp4", someone, someone.sound)
-    assert set(heard(path, someone).statistics(window(0))) == {"speech_share", "still_lips_share"}
+    assert set(heard(path, someone).statistics(window(0))) == {"speech_share", "still_lips_share", "sync_offset_ms"}
 
 
 def test_a_shot_without_sound_or_with_one_that_cannot_be_decoded_has_no_statistics(tmp_path: Path) -> None:

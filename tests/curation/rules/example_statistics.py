@@ -57,6 +57,7 @@ GOOD = {
     "no_audio": 0.0,
     "audio_gain_db": 0.0,
     "audio_replaced": 0.0,
+    "audio_moved_ms": 0.0,
     "hand_share": 0.0,
     "speech_share": 0.8,
     "still_lips_share": 0.02,

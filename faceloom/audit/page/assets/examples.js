@@ -9,6 +9,7 @@ class Examples {
     this.element = h("section", { class: "examples" },
       h("header", {}, h("h2", {}, "Examples"), this.button),
       h("p", { class: "intro" }, `Kept footage is shown as ${contents.exported ? "exported clips, with their prompts" : "stored samples"}. For each filter, the page shows the rejected time span that is nearest to the threshold, and some random ones. A yellow box marks the usual position of the face that was rejected.`),
+      contents.shifts.map((note) => h("p", { class: "note" }, `${note[0].toUpperCase()}${note.slice(1)}.`)),
       this.cards.length ? reviews.element : null,
       h("div", { class: "groups" }, [...groups].map(([rule, cards]) => h("section", {},
         rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, contents.rules[rule].asks)),
