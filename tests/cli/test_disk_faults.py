@@ -5,10 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from faceloom.animation.animate_config import AnimateConfig
+from faceloom.animation.app.work import VideoConverter
 from faceloom.builder.steps import search_vectors
 from faceloom.cli import demo
 from faceloom.errors import UserError
 from faceloom.training.checkpoints import disk_space
+from tests import videos
 
 
 def fill_up(*_, **__):
@@ -46,3 +49,12 @@ def test_a_build_does_not_finish_without_its_search_vectors(tmp_path, monkeypatc
     monkeypatch.setattr(search_vectors, "find_vectors_record", fill_up)
     with pytest.raises(UserError, match="cannot write"):
         search_vectors.embed_new_samples(tmp_path, [], Mock(), Mock(), None)
+
+
+def test_the_app_leaves_no_half_copy_of_an_upload(tmp_path, monkeypatch):
+    upload = videos.write(tmp_path / "upload.avi", [videos.numbered(0)] * 3, codec="mpeg4")
+    fault = OSError(errno.ENOSPC, "No space left on device")
+    monkeypatch.setattr("faceloom.video.mp4.Mp4Writer._encode_sound", Mock(side_effect=fault))
+    with pytest.raises(OSError, match="No space left"):
+        VideoConverter(AnimateConfig(), tmp_path)(upload, Mock())
+    assert [*tmp_path.iterdir()] == [upload]

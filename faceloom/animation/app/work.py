@@ -28,6 +28,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.storage.whole_files import replacement
 from faceloom.video.errors import UnreadableVideoError
 from faceloom.video.files.given_files import image_size, name_file_in_errors
 from faceloom.video.frame_reader import FrameReader
@@ -101,7 +102,8 @@ class Previewer:
         check_limits(ask.kind, ask.path, ask.config)
         image, description = self._preview_portrait(ask) if ask.kind == "portrait" else self._preview_driving_video(ask)
         path = self._folder / f"{secrets.token_hex(8)}.jpg"
-        Image.fromarray(image).save(path, quality=90)
+        with replacement(path) as stream:
+            Image.fromarray(image).save(stream, "JPEG", quality=90)
         return Preview(path, description)
 
     def _preview_portrait(self, request: PreviewRequest) -> tuple[NDArray[np.uint8], str]:
@@ -162,9 +164,12 @@ class VideoConverter:
             scale = min(1.0, _MAX_COPY_PX / max(video_info.width, video_info.height))
             even_size = [max(2, int(side * scale) // 2 * 2) for side in (video_info.width, video_info.height)]
             audio_blocks = iter(_read_audio(video_info, len(frame_indices) / fps))
-            with Mp4Writer(
-                str(copy_path), fps, audio_blocks, crf=20, preset="ultrafast", faststart=True, quick=True
-            ) as writer:
+            with (
+                replacement(copy_path) as stream,
+                Mp4Writer(
+                    stream.name, fps, audio_blocks, crf=20, preset="ultrafast", faststart=True, quick=True
+                ) as writer,
+            ):
                 for frame in FrameReader(video_info).frames(frame_indices):
                     writer.add(cv2.resize(frame, even_size, interpolation=cv2.INTER_AREA))
         return copy_path
