@@ -183,3 +183,20 @@ def test_arguments_without_an_effect_get_a_note(studio, capsys):
     notes = [line.removeprefix("note: ") for line in told.splitlines() if "no effect" in line or "2 times" in line]
     assert [" ".join(note.split()[:2]) for note in notes] == ["--hours was", f"--set {idle}", f"{idle} has"]
     assert code == 0
+
+
+def test_the_other_excerpt_of_a_long_video_stays_in_the_build_its_backup_and_its_export(studio, tmp_path):
+    studio.put("long", 0, 1)
+    studio.put("a", 0)
+    studio.put("b", 1)
+    studio.build()
+    assert [take for take, _ in studio.exported()] == [0, 1]
+    copy_over(studio.out, backup := tmp_path / "backup")
+
+    assert "long.mp4 (copy)" in studio.take_down("--source", "a.mp4")
+    assert "is complete" in studio.take_down(backup)
+    studio.build()
+
+    assert [source for *_, source in studio.trained("source_key")] == ["b.mp4"]
+    assert [take for take, _ in studio.exported()] == [1]
+    assert takes_below(studio.out) == takes_below(backup) == {1}
