@@ -78,7 +78,7 @@ def find_untracked_spans(
     ]
     untracked_by_dataset = []
     for spans in spans_by_dataset:
-        tracked_elsewhere = defaultdict(list)
+        tracked_elsewhere = defaultdict[str, list[FootageSpan]](list)
         for other in itertools.chain(*(others for others in spans_by_dataset if others is not spans)):
             if other.is_tracked:
                 tracked_elsewhere[other.video].append(other)
@@ -98,7 +98,7 @@ def _iter_spans(survey: TakedownSurvey, entries: pa.Table) -> Iterator[FootageSp
     fragments = read_ledger_files([ledger_path(root, block) for block in blocks], ["clip_id", "stretches"], remedy)
     for block, fragment in zip(blocks, fragments, strict=True):
         stretches_by_entry = {row["clip_id"]: row.get("stretches") for row in fragment.to_pylist()}
-        unsampled_by_entry = defaultdict(list)
+        unsampled_by_entry = defaultdict[str, list[Span]](list)
         if block in signed_blocks:
             for row in read_block(root, block).filter(pc.field("lane").is_valid()).to_pylist():
                 unsampled_by_entry[row["clip_id"]].append(row)
