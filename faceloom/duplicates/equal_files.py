@@ -36,11 +36,6 @@ _LEDGER_TYPES = {
 }
 
 
-def read_file_checksums(table: SampleTable) -> pa.Array:
-    """Return the distinct checksums of the videos from which a dataset stores samples."""
-    return strip_audio_checksums(table.read(["file_checksum"], "stored")["file_checksum"]).drop_null().unique()
-
-
 def read_places(table: SampleTable) -> pa.Table:
     """Return the place of each stored sample, in the order of the tars.
 

@@ -153,6 +153,7 @@ def test_a_named_video_that_was_never_tracked_must_be_checked_by_hand(tmp_path, 
 
     code, told, _ = run(*command)
     assert (code, "duplicates of proxy.mp4 (0:00.0 to 0:12.0) were not searched for" in told) == (1, True)
+    assert "not compared" not in told
     assert [run(*command, *more)[0] for more in ((), ("--checked",), ())] == [1, 0, 0]
     assert sources(root) == ["camera.mp4"]
 

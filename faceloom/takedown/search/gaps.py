@@ -197,10 +197,15 @@ def _select_keys(keys: frozenset[str], *kinds: str) -> frozenset[str]:
     return frozenset(key for key in keys if key.partition(":")[0] in kinds)
 
 
-def list_uncompared_sources(rows: pa.Table) -> tuple[str, ...]:
-    """Return the source keys of some ledger rows without a signature, apart from the rows that show no face."""
+def list_uncompared_sources(rows: pa.Table, untracked_spans: Sequence[FootageSpan]) -> tuple[str, ...]:
+    """Return the source keys of some ledger rows without a signature, apart from the rows that show no face.
+
+    Args:
+        untracked_spans: The spans that are reported as a gap. Their sources are left out too.
+    """
+    reported = {span.source_key for span in untracked_spans}
     rows = rows.filter(~mask_among(rows["rule"], pa.array(RULES_WITHOUT_FACES)))
-    return tuple(rows["source_key"].unique().to_pylist())
+    return tuple(source for source in rows["source_key"].unique().to_pylist() if source not in reported)
 
 
 def describe_uncompared(sources: Sequence[str]) -> str:
