@@ -100,12 +100,22 @@ def test_the_repaired_script_conditions_on_the_reference_as_inference_does(tmp_p
         ("diffsynth:s2v", {"deepspeed", "librosa"}),
         ("latentsync", {"setuptools==80.9.0"}),  # Its librosa 0.10.1 imports pkg_resources, which the latest lacks.
         ("videox-fun", set()),
-        *((f"videox-fun:{model}", {"peft"}) for model in ("animate", "s2v", "infinitetalk", "flashhead")),
+        *((f"videox-fun:{model}", {"peft"}) for model in ("animate", "s2v")),
+        *((f"videox-fun:{model}", {"peft", "transformers==5.14.1"}) for model in ("infinitetalk", "flashhead")),
+        ("ai-toolkit", set()),
+        # Its requirements have TorchCodec 0.9, which is for PyTorch 2.9, but its instructions install 2.13.
+        *((f"ai-toolkit:{model}", {"torchcodec==0.15.0"}) for model in ("ltx2", "h3")),
     ],
 )
 def test_what_a_script_needs_beyond_the_trainers_requirements_is_installed(tmp_path, trainer, packages):
     commands = read_commands(write_export(tmp_path, trainer))
     assert {name for command in commands if command[:2] == ["pip", "install"] for name in command[2:]} == packages
+
+
+@pytest.mark.parametrize("trainer", ["nemo", "nemo:wan-animate2"])
+def test_nemo_is_installed_from_its_lock_file_with_diffusers_and_opencv(tmp_path, trainer):
+    (sync,) = (command for command in read_commands(write_export(tmp_path, trainer)) if command[:2] == ["uv", "sync"])
+    assert {"--frozen", "diffusion", "diffusion-media"} <= set(sync)
 
 
 @pytest.mark.parametrize(("num_clips", "batch_size"), [(0, 1), (5, 5), (300, 256)])

@@ -233,12 +233,18 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     yield TrainerVideoFolder(folder, loader, lengths)
 
 
-def _compose_guide(lora_gb: float | None, export: ExportContents) -> str:
+def _compose_guide(lora_gb: float | None, export: ExportContents, *, has_audio: bool = True) -> str:
     """Return the README's training instructions.
 
     Args:
         lora_gb: The size of one checkpoint in GB, or None if it is unknown.
+        has_audio: Whether the model is trained on audio.
     """
+    audio_setup = (
+        "The TorchCodec in ai-toolkit's `requirements.txt` is built for an older PyTorch than the trainer's, and the "
+        "audio cannot be read without it. Install the version that the trainer's own manager uses:"
+        + format_code_block("pip install torchcodec==0.15.0")
+    )
     memory_note = (
         "The memory requirement is unknown, because the trainer's documentation has no figure for video. "
         f"`{TRAIN_YAML}` already quantises the weights.\n"
@@ -250,7 +256,8 @@ def _compose_guide(lora_gb: float | None, export: ExportContents) -> str:
         24: "`layer_offloading: true`; long clips may still not fit",
     }
     return (
-        "Run this command in a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
+        audio_setup * has_audio
+        + "Run this command in a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
         + format_code_block("python run.py PRINTED")
         + describe_run(export, memory_note, changes_by_gpu_gb, "To resume, run the same command again.")
         + describe_disk(export, lora_gb, "If you raise `steps`, raise `max_step_saves_to_keep` too.")
@@ -268,7 +275,7 @@ TARGETS = {
         models.WAN,
         loader=AI_TOOLKIT,
         recipe=_WAN,
-        guide=partial(_compose_guide, 2 * models.WAN_LORA_GB),
+        guide=partial(_compose_guide, 2 * models.WAN_LORA_GB, has_audio=False),
         **_SHARED_TARGET_FIELDS,
     ),
     "ai-toolkit:ltx2": replace(

@@ -391,8 +391,8 @@ def _compose_guide(export: ExportContents) -> str:
     )
     return (
         (
-            "Run the commands for your version in `packages/ltx-trainer` of "
-            "https://github.com/Lightricks/LTX-2.\n\n"
+            "In a checkout of https://github.com/Lightricks/LTX-2, run `uv sync`, and activate the `.venv` that it "
+            "creates. Then run the commands for your version in `packages/ltx-trainer`.\n\n"
             "**Version 1.6** (read at commit c1b4675, but not run). Set the paths of the model weights in "
             f"`{config_name}`, and then run:"
         )

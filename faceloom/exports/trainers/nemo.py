@@ -80,14 +80,17 @@ def _format_triplet_size_argument(export: ExportContents) -> str:
 
 
 def _format_commands(export: ExportContents, version: str, preprocessing_arguments: str, recipe_file: str) -> str:
-    """Return the README's commands for preprocessing and training.
+    """Return the README's commands for installation, preprocessing and training.
 
     Args:
         version: The text that follows the repository's URL, and says which version was tried.
         recipe_file: The name of the trainer's example configuration.
     """
     return (
-        f"Run these commands in a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:"
+        f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}, install the trainer with its extras for "
+        "diffusion models:"
+        + format_code_block("uv sync --frozen --extra diffusion --extra diffusion-media", "source .venv/bin/activate")
+        + "Then encode the clips, and train:"
         + format_code_block(
             f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing_arguments} --output_dir cache PRINTED",
             "torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py "
@@ -114,14 +117,14 @@ def _describe_run(export: ExportContents, memory_note: str) -> str:
         "Each checkpoint holds 14 billion weights and the AdamW state, in 32-bit precision.",
         num_checkpoints,
     )
-    return describe_run(export, memory_note, {}, "To resume, run the second command again.", length_text) + disk_section
+    return describe_run(export, memory_note, {}, "To resume, run `torchrun` again.", length_text) + disk_section
 
 
 def _compose_guide(export: ExportContents) -> str:
     """Return the README's instructions for text-to-video training of Wan 2.1."""
     return (
         _format_commands(export, " (tried at commit 36044ad3)", "video --processor wan", "wan2_1_t2v_flow.yaml")
-        + "For clips of 720×480, append `--width 720 --height 480` to the first command.\n\n"
+        + "For clips of 720×480, append `--width 720 --height 480` to the command that encodes them.\n\n"
         + _describe_run(
             export, "The trainer's authors recommend 80 GB per GPU; their minimum of 40 GB applies to Wan 1.3B."
         )
@@ -131,9 +134,9 @@ def _compose_guide(export: ExportContents) -> str:
 def _compose_triplet_guide(export: ExportContents) -> str:
     """Return the README's instructions for training Wan-Animate-2 on triplets."""
     preprocessing = "wan-animate --model_name Wan-AI/Wan2.2-Animate-2-14B-Diffusers"
-    commands = _format_commands(
-        export, "/pull/3496 (tried at commit dcc956a0)", preprocessing, "wan_animate2_flow.yaml"
-    )
+
+    # Earlier commits of that pull request call methods that no release of Diffusers has.
+    commands = _format_commands(export, "/pull/3496 (read at commit 4523e794)", preprocessing, "wan_animate2_flow.yaml")
     return commands + _describe_run(export, "Its memory requirement is unknown.")
 
 

@@ -187,8 +187,11 @@ def _compose_guide(
     )
     return (
         (
-            "In a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), edit "
-            f"`scripts/{script}`.\n"
+            "Use a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), and Python 3.13 "
+            "or earlier, because its data loader cannot start with later versions.\n"
+            "In `videox_fun/models/mova_vae_audio.py`, delete `@torch.jit.script`, or the trainer will not start with "
+            "PyTorch 2.16.\n"
+            f"Then edit `scripts/{script}`.\n"
             f"Set `EXPORT` in that script, and delete its `--random_hw_adapt`{edit_instructions}For clips of "
             "720×480, also append `--fix_sample_size 480 720`.\n\n"
         )
@@ -224,11 +227,11 @@ _S2V_REPAIR = (
 )
 
 
-def _explain_reference_repair(frames: str) -> str:
+def _explain_talking_repairs(frames: str) -> str:
     """Return the instructions for fixing the scripts of InfiniteTalk and FlashHead.
 
     Both copy a reference ``[B, 1, 3, H, W]`` into a video ``[B, 3, T, H, W]``, and so take its red channel for its first
-    frame.
+    frame. Both also read the hidden states from wav2vec2's inner encoder, which Transformers 5.17 no longer returns.
 
     Args:
         frames: The slice of the frames that hold the reference in the model's inference.
@@ -238,7 +241,9 @@ def _explain_reference_repair(frames: str) -> str:
     )
     return (
         f"{_S2V_REPAIR}\nThat file also gives the model a grey reference image, unlike inference. Replace the line that "
-        f"begins with `cond_video_pixels[` with this one, at the same indentation:{block[:-1]}"
+        f"begins with `cond_video_pixels[` with this one, at the same indentation:{block}"
+        "The audio encoder crashes with Transformers 5.17 and later, so install an earlier version:"
+        + format_code_block("pip install transformers==5.14.1")[:-1]
     )
 
 
@@ -257,7 +262,7 @@ _INFINITETALK = Target(
     min_take=81,
     exact_sync=True,
     **_SHARED_TARGET_FIELDS,
-    guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_explain_reference_repair(":1")),
+    guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_explain_talking_repairs(":1")),
 )
 TARGETS = {
     "videox-fun": Target(
@@ -308,7 +313,7 @@ TARGETS = {
         guide=partial(
             _compose_guide,
             "flashhead/train_s2v_lora.sh",
-            repair=_explain_reference_repair(":"),
+            repair=_explain_talking_repairs(":"),
             small_lora_gb=_FLASHHEAD_LORA_GB,
         ),
     ),
