@@ -136,7 +136,8 @@ def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
         fitted.delay(talk.lips, talk.sound)
         spent, length = spent + time.process_time() - began, length + stop_s - start_s
         yield video
-    print(f"speech, lips and sound took {spent / length:.3f} CPU seconds a second of footage")
+    if length:
+        print(f"speech, lips and sound took {spent / length:.3f} CPU seconds a second of footage")
 
 
 def print_row(videos: Sequence[Video], fits: Sequence[LipSync], length_s: float) -> None:

@@ -26,7 +26,6 @@ from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
 from faceloom.audit.page.template import render
 from faceloom.audit.page.timelines.build import build_timelines
 from faceloom.audit.sources import share_readers
-from faceloom.audit.sync_shifts import describe_shifts
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
@@ -176,7 +175,6 @@ def write_page(
             for row in outcomes.gallery
         ],
         "examples": examples,
-        "shifts": describe_shifts(dataset),
         "by_rule": rule_charts,
         "tried": read_tried_changes(dataset, record),
     }

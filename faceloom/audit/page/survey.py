@@ -28,6 +28,7 @@ from faceloom.audit.page.rows import PageRowSampler
 from faceloom.audit.page.rules.tally import RuleTallyBuilder, RuleTimeTally
 from faceloom.audit.page.timelines.build import flag_removed_samples
 from faceloom.audit.page.timelines.sampler import TimelineSourceSampler
+from faceloom.audit.sync_shifts import ShiftTally
 from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SOURCE_NUMBER_COLUMN, SourceSurvey
 from faceloom.curation.accounting.stretch_reader import iter_rows_and_stretches
@@ -321,6 +322,7 @@ class _DecisionSurvey:
         self._kept_out = receipts.read_takedown_keys(request.dataset)
         self._failures = FailureTally()
         self._licences = LicenceTally()
+        self._shifts = ShiftTally()
         self._row_sampler = PageRowSampler(request.config, request.review)
         self._added_columns = AddedColumns(request.dataset, request.record, scratch)
         self.first_columns = [*_FIRST_PASS_COLUMNS, *(["stretches"] if request.review else [])]
@@ -356,6 +358,7 @@ class _DecisionSurvey:
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Process a batch in the second pass. ``values`` is the result of :func:`collect_added_values` for it."""
         self._row_sampler.collect_chosen_rows(batch)
+        self._shifts.add(batch)
         self._added_columns.count(batch, values)
 
     def finish(self) -> OutcomeSummary:
@@ -367,6 +370,7 @@ class _DecisionSurvey:
             **row_sampler.as_json(),
             "failures": self._failures.as_json(source_names),
             "licences": self._licences.as_json(),
+            "shifts": self._shifts.describe(map(source_names.format_row, self._shifts.largest)),
             "added": self._added_columns.as_json(),
         }
         examples = [(example, row_sampler.shown[example.row]) for example in row_sampler.examples]
