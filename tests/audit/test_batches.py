@@ -33,6 +33,15 @@ YAW = "--set=motion.max_yaw_deg=25"
 LEDGER = as_built(600, clips_per_source=4)
 
 
+def to_last_digit(value):
+    """The page rounds to four decimals, so a sum in another order may differ in the last one."""
+    if isinstance(value, dict):
+        return {key: to_last_digit(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [*map(to_last_digit, value)]
+    return pytest.approx(value, abs=1.5e-4) if isinstance(value, float) else value
+
+
 @pytest.fixture(autouse=True)
 def small(monkeypatch):
     """Every fragment is a batch, and little fits into the page."""
@@ -166,7 +175,7 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     assert page["composition"] == json.loads(json.dumps(made_of), parse_float=lambda text: round(float(text), 4))
 
     monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 600)
-    assert contents(root, frames_of=named) == page
+    assert contents(root, frames_of=named) == to_last_digit(page)
 
 
 def test_the_charts_of_a_build_have_all_its_time_whatever_the_batches(tmp_path, monkeypatch):
@@ -178,7 +187,7 @@ def test_the_charts_of_a_build_have_all_its_time_whatever_the_batches(tmp_path, 
     nearest = [yaws[-1][0], max(yaw for yaw, source in yaws if source != yaws[-1][1])]
     assert [each["value"] for each in cards["yaw"]["nearest"][0]] == pytest.approx(nearest, abs=1e-3)
     monkeypatch.setattr("faceloom.shards.contents.ledger_table.BATCH_ROWS", 600)
-    assert contents(root) == page
+    assert contents(root) == to_last_digit(page)
 
 
 def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
