@@ -39,4 +39,5 @@ class VoiceSource:
     def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
         """Restore the voice source from a sample's ``meta.json``."""
         values = {name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()}
-        return cls(**values | {"inputs": tuple(values["inputs"])})
+        values["inputs"] = tuple(values["inputs"])
+        return cls(**values)
