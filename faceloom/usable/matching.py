@@ -181,7 +181,8 @@ def _pair_samples(
         # if it has fewer samples there than the worse one.
         num_looks = signatures.starts[alignment.b + 1] - signatures.starts[alignment.b]
         shown_looks = _count_shared_looks(worse.spans, np.array([[0, num_looks]]) - alignment.offset)
-        covered_looks = overlaps * shown_looks / max(overlaps.any(axis=0).sum(), overlaps.any(axis=1).sum(), 1)
+        num_samples = max(int(overlaps.any(axis=0).sum()), int(overlaps.any(axis=1).sum()), 1)
+        covered_looks = overlaps * shown_looks / num_samples
 
     # One of the copies may have been edited, so a sample is covered only if they match during this very sample.
     spans = [range(*span) for span in worse.spans.tolist()]

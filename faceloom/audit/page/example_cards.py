@@ -96,9 +96,10 @@ def build_example_cards(
         }
         if example.has_row_values:
             card["caption"] = caption
-            card["texts"] = [[name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name)]
+            texts = [[name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name)]
             if example.rule == NO_RULE and row.get(SHIFT_COLUMN):
-                card["texts"].append(["audio shifted", format_shift(row[SHIFT_COLUMN])])
+                texts.append(["audio shifted", format_shift(row[SHIFT_COLUMN])])
+            card["texts"] = texts
         cards.append(card)
         report_progress(f"{number} of {len(examples)} previews")
     return cards
