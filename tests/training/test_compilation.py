@@ -48,6 +48,17 @@ def test_the_cache_lies_beside_the_models_unless_the_user_has_chosen_a_folder(tm
     assert cache_dir() == str(tmp_path / ("mine" if is_chosen else "faceloom/compiled"))
 
 
+def test_the_cache_stays_in_the_temporary_folder_if_it_cannot_lie_beside_the_models(tmp_path, monkeypatch):
+    from torch._inductor.runtime.cache_dir_utils import cache_dir, default_cache_dir
+
+    (tmp_path / "file").touch()  # Permissions would not stop root.
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "file"))
+    monkeypatch.setenv("TORCHINDUCTOR_CACHE_DIR", default_cache_dir())
+    with torch.compiler.set_stance("force_eager"):
+        assert prepare_compiler.__wrapped__(torch.device("cpu"))
+    assert cache_dir() == default_cache_dir()
+
+
 def resume_compiled(first, resumed, plain):
     """Return the number of graphs and graph breaks of the resumed run."""
     del os.environ["RANK"]  # The runs then need no port.
