@@ -4,9 +4,12 @@ Audio is float32 ``[channels, N]``, where 1 is full scale.
 """
 
 from functools import cache
+from typing import TYPE_CHECKING
 
-import av
 import numpy as np
+
+if TYPE_CHECKING:
+    import av
 
 SILENCE_AMPLITUDE = 0.001
 """Audio that never exceeds this amplitude (-60 dBFS) counts as silence."""
@@ -37,13 +40,13 @@ def align_polarity(sound: np.ndarray) -> np.ndarray:
     return np.where(is_inverted[:, None], -sound, sound) if is_inverted.any() else sound
 
 
-def list_speaker_names(layout: av.AudioLayout) -> list[str]:
+def list_speaker_names(layout: "av.AudioLayout") -> list[str]:
     """Return FFmpeg's name for the loudspeaker of each channel, such as ``FL``, or [] if the file does not name them."""
     names = [channel.name for channel in layout.channels]
     return [] if "NONE" in names else names
 
 
-def mix_channels(sound: np.ndarray, layout: av.AudioLayout, num_channels: int) -> np.ndarray:
+def mix_channels(sound: np.ndarray, layout: "av.AudioLayout", num_channels: int) -> np.ndarray:
     """Mix audio to one or two channels. Mono is always made from the stereo mix, so both have the same content.
 
     Two channels are averaged, unless one of them is almost silent. The mono mix of more channels is scaled to be as loud
@@ -82,6 +85,8 @@ def _average_channels(sound: np.ndarray) -> np.ndarray:
 @cache
 def _get_stereo_weights(layout_name: str) -> np.ndarray:
     """Return the matrix ``[2, channels]`` with which FFmpeg mixes a layout to stereo, or equal weights if it has none."""
+    import av  # The settings import this module, and must need no decoder.
+
     layout = av.AudioLayout(layout_name)
     impulses = np.eye(layout.nb_channels, dtype=np.float32)
     frame = av.AudioFrame.from_ndarray(impulses.reshape(1, -1), format="flt", layout=layout)
