@@ -150,16 +150,16 @@ def _serve[ItemT, ResultT](
     """Run the loop of a subprocess: receive an item and send back its result, until the connection is closed."""
     # A scheduler may send SIGINT to all processes of a job. The parent handles it, and must not take it for a crash.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    if start is not None:
-        start()
-    while True:
-        try:
-            item = connection.recv()
-        except EOFError:
-            return
-        try:
+    try:
+        if start is not None:
+            start()
+        while True:
+            try:
+                item = connection.recv()
+            except EOFError:
+                return
             connection.send(work(item))
-        except Exception as error:
-            if (fault := find_disk_fault(error)) is None:
-                raise
-            connection.send(fault)
+    except Exception as error:
+        if (fault := find_disk_fault(error)) is None:
+            raise
+        connection.send(fault)

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import SimpleNamespace
@@ -150,6 +151,11 @@ def test_nothing_to_do_starts_nothing():
 
 def _fill_disk(_):
     Path("/dev/full").write_text("a result")
+
+
+def test_a_disk_fault_at_the_start_is_raised_and_not_taken_for_a_crash():
+    with pytest.raises(OSError, match="No space left"):
+        list(map_in_subprocesses(str, ["a"], workers=1, deadline_s=60, start=partial(_fill_disk, "a")))
 
 
 def test_a_disk_fault_is_raised_and_not_taken_for_a_crash():
