@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.audio.roles import LISTENING_REASON
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.exports import runner as runner_module
@@ -18,6 +19,7 @@ from faceloom.exports.clips.early_extractor import EarlyExtractor
 from faceloom.exports.clips.extractor import ClipExtractor
 from faceloom.exports.clips.file_reuse import REUSABLE_FILES_SCHEMA
 from faceloom.exports.options import ExportOptions
+from faceloom.exports.outcomes import find_fragment
 from faceloom.exports.plan import prepare
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.registry import TARGETS
@@ -67,9 +69,11 @@ def make(man, tmp_path_factory):
     (whole, checksum), (decision, fields) = storing.call_args.args, FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
 
-    def make(folder, blocks=1, s3=None, **options):
+    def make(folder, blocks=1, s3=None, turns=None, **options):
         clips, root = [replace(decision.clip, source_key=str(at)) for at in range(2 * blocks)], folder / "dataset"
         rows = [replace(decision, clip=clip) for clip in clips]
+        if turns:
+            rows = [replace(row, texts={**row.texts, "turns": text}) for row, text in zip(rows, turns, strict=True)]
         samples = {clip: sample | {"meta.json": sample["meta.json"] | {"clip_id": clip.clip_id}} for clip in clips}
         record = write_dataset(root, [rows[at::blocks] for at in range(blocks)], samples)
         record.model_copy(update={"config": config.model_dump(mode="json")}).save(root)
@@ -117,6 +121,14 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
     assert export(tmp_path / "dataset") == (0, from_source)
     assert {path.stat().st_ino for path in tmp_path.rglob("*.mp4")} == inodes
     assert not files_below(tmp_path / "dataset" / WAITING)
+
+
+def test_an_early_clip_gets_its_masks_and_is_left_out_for_another_voice(make, tmp_path):
+    turns = ['[[-0.6,1,"speaking"],[1,9,"silent"]]', '[[-0.6,1,"speaking"],[1,9,"listening"]]']
+    assert export(make(tmp_path, turns=turns))[0] == 0
+    speaker, mixed = sorted(find_fragment(tmp_path / "export", 0).to_pylist(), key=lambda row: row["source_key"])
+    assert (speaker["speech_role"], speaker["speaking_mask"]) == ("speaking", ("1" * TARGET.fps).ljust(45, "0"))
+    assert (mixed["outcome"], mixed["message"]) == ("left out", LISTENING_REASON)
 
 
 @pytest.mark.parametrize("options", [{"lengths": (41,)}, {"target": SILENT}], ids=["length", "audio"])

@@ -9,10 +9,11 @@ from typing import Any
 from faceloom.curation.audio.clip_speech import choose_clip_role, describe_speech
 from faceloom.curation.audio.roles import LISTENING_REASON, MAX_LISTENING_S
 from faceloom.curation.audio.stored_turns import OTHER_VOICE
-from faceloom.exports.clips.takes import ClipSpec, KeptSample
+from faceloom.exports.clips.takes import KeptSample
 from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
 from faceloom.exports.targets.target import Target
 from faceloom.exports.timeline import UnfitError
+from faceloom.shards.schema import get_audio_start_s
 from faceloom.storage.whole_files import write_atomic
 
 
@@ -30,15 +31,21 @@ def judge_voices(kept_sample: KeptSample, meta: dict[str, Any]) -> KeptSample:
     return replace(kept_sample, transcript=None) if other_voice_reason else kept_sample
 
 
-def with_speech(kept_sample: KeptSample, spec: ClipSpec, target: Target) -> KeptSample:
+def with_speech(
+    kept_sample: KeptSample, target: Target, meta: dict[str, Any], sample_start_s: float, num_frames: int
+) -> KeptSample:
     """Return a copy of the clip with its role, masks and timed words, if the export has those.
+
+    Args:
+        meta: The metadata of the time span from which the clip is extracted, with the final shift of its audio.
+        sample_start_s: The time of the sample's first frame in the source, from which the stored turns count.
 
     Raises:
         UnfitError: If the exported audio has another voice although it must not. A generic target accepts a listener.
     """
-    # The stored turns count from the sample's first frame, which is the time of its first landmarks.
-    turns = kept_sample.turns and kept_sample.turns.delay(float(spec.landmarks_s[0]) - spec.sound_start_s)
-    duration_s = spec.frames / target.fps
+    audio_start_s = get_audio_start_s(meta)
+    turns = kept_sample.turns and kept_sample.turns.delay(sample_start_s - audio_start_s)
+    duration_s = num_frames / target.fps
     has_other_voice = turns is not None and turns.sum_duration_s(OTHER_VOICE, duration_s) > MAX_LISTENING_S
     is_marked = turns is not None and target.one_folder and choose_clip_role(turns, duration_s) == "listening"
     if kept_sample.one_voice and has_other_voice and not is_marked:
@@ -47,8 +54,8 @@ def with_speech(kept_sample: KeptSample, spec: ClipSpec, target: Target) -> Kept
         return kept_sample
 
     # A muted track does not show whether the person speaks.
-    turns = turns if spec.meta["audio"] == "kept" else None
-    speech = describe_speech(turns, kept_sample.transcript, spec.sound_start_s, spec.frames, target.fps)
+    turns = turns if meta["audio"] == "kept" else None
+    speech = describe_speech(turns, kept_sample.transcript, audio_start_s, num_frames, target.fps)
     return replace(kept_sample, speech=speech)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import cv2
 
-from faceloom.exports.clips.caption_files import judge_voices, with_prompt, write_caption
+from faceloom.exports.clips.caption_files import judge_voices, with_prompt, with_speech, write_caption
 from faceloom.exports.clips.commit import ExportBlockCommitter
 from faceloom.exports.clips.early_clips import StoredEarlyClip, remove_early_clips
 from faceloom.exports.clips.extractor import ClipExtractor
@@ -150,11 +150,13 @@ class _EarlyClipTaker(ClipExtractor):
         if (early_clip := StoredEarlyClip.find(path)) is None:
             return None
 
-        # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
-        # person's voice in that span. An export with early clips has no voice references.
+        # Use the longer span around the sample if the sample is too short for the clip. An export with early clips
+        # has no voice references.
         meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
+        kept_sample = judge_voices(kept_sample, meta)
+        kept_sample = with_speech(kept_sample, self.target, meta, sample_meta["pts_s"][0], early_clip.frames)
         prompted_clip = with_prompt(
-            judge_voices(kept_sample, meta), self.target, get_audio_start_s(meta), early_clip.frames, has_voice=False
+            kept_sample, self.target, get_audio_start_s(meta), early_clip.frames, has_voice=False
         )
         if (checksums := early_clip.place_all_files(lambda part: self.output_path(part, kept_sample))) is None:
             return None

@@ -202,7 +202,7 @@ class ClipExtractor:
                 shift = {"audio_moved_ms": delay_ms}
                 sample_meta = sample_meta | shift
                 spec = replace(spec, meta=spec.meta | shift)
-            kept_sample = with_speech(kept_sample, spec, target)
+            kept_sample = with_speech(kept_sample, target, spec.meta, float(spec.landmarks_s[0]), spec.frames)
             audio_track = read_audio_track(spec, target)
             if "sound" in target.parts:
                 write_sound(self.output_path("sound", kept_sample), spec, target)
