@@ -6,6 +6,7 @@ null nor lists of different lengths. An empty string means that the value is unk
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from faceloom.curation.audio.roles import MAX_LISTENING_S, choose_role, is_silent_or_listening
@@ -19,6 +20,8 @@ MASK_STATES = {"speaking_mask": OWN_VOICE, "other_voice_mask": OTHER_VOICE}
 """The states that each mask marks. A mask has one character per frame, ``1`` or ``0``."""
 WORDS_KEY = "timed_words"
 SPEECH_KEYS = (ROLE_KEY, *MASK_STATES, WORDS_KEY)
+SPEECH_COLUMNS = (TURNS_COLUMN, WORDS_COLUMN)
+"""The ledger's columns from which the values of a sample are derived."""
 MIXED_ROLE = "mixed"
 
 
@@ -41,17 +44,25 @@ def describe_speech(
     return values
 
 
-def describe_sample_speech(meta: Mapping[str, Any]) -> dict[str, str]:
+def describe_sample_speech(meta: Mapping[str, Any], row: Mapping[str, Any]) -> dict[str, str]:
     """Return the values of :func:`describe_speech` for a dataset's sample, without its padding.
 
     Args:
-        meta: The sample's ``meta.json``, with the columns ``turns`` and ``transcript_words`` if the dataset has them.
+        meta: The sample's ``meta.json``, as it is stored.
+        row: Its values of those :data:`SPEECH_COLUMNS` that the dataset has.
     """
+    if not any(map(row.get, SPEECH_COLUMNS)):
+        return dict.fromkeys(SPEECH_KEYS, "")
     audio_start_s = get_audio_start_s(meta)
-    turns = None
-    if meta.get(TURNS_COLUMN) and meta["audio"] == "kept":
-        turns = StoredTurns.from_json(meta[TURNS_COLUMN]).delay(meta["pts_s"][0] - audio_start_s)
-    transcript = Transcript.from_json("", meta[WORDS_COLUMN]) if meta.get(WORDS_COLUMN) else None
+
+    # A user's own column or measure may have one of these names, and any content.
+    turns = transcript = None
+    if row.get(TURNS_COLUMN) and meta["audio"] == "kept":
+        with suppress(TypeError, ValueError):
+            turns = StoredTurns.from_json(row[TURNS_COLUMN]).delay(meta["pts_s"][0] - audio_start_s)
+    if row.get(WORDS_COLUMN):
+        with suppress(ValueError):
+            transcript = Transcript.from_json("", row[WORDS_COLUMN])
     return describe_speech(turns, transcript, audio_start_s, meta["n_valid"], meta["fps"])
 
 

@@ -202,7 +202,11 @@ def _curate_segment(
                     decision, fields = flow_work.finish(
                         decision, draft, share_tokens if config.face.per == "shot" else None
                     )
-            yield decision, None if fields is None else MadeSample(fields)
+            sample = None
+            if fields is not None:
+                sample = MadeSample(fields)
+                sample.texts = decision.texts
+            yield decision, sample
 
 
 @contextmanager

@@ -240,6 +240,8 @@ class Dataset:
     ) -> "SampleStream":
         """Return a ``webdataset.WebDataset`` whose ``meta.json`` includes each sample's caption, prompt and person.
 
+        It also has ``speech_role``, ``speaking_mask``, ``other_voice_mask`` and ``timed_words``, as strings.
+
         Values are bytes until you call ``decode()`` on it. A pass yields each sample once, split evenly over the ranks
         and their ``DataLoader`` workers. In a process group, up to ``world - 1`` samples are repeated so that all ranks
         get the same number.

@@ -98,6 +98,8 @@ class ExportTable:
         if SPEAKER_CLIP_COLUMN in needed_columns:
             needed_columns = list(dict.fromkeys([*needed_columns, *PAIRING_KEYS]))
         rows = self._read_contents([name for name in needed_columns if name in _CONTENTS_SCHEMA.names])
+        if self._excluded_ids is not None:  # This comes before the pairs, so that none names an excluded clip.
+            rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], self._excluded_ids)))
         if meta_columns := [
             name for name in needed_columns if name in self.meta_keys and name not in rows.column_names
         ]:
@@ -119,8 +121,6 @@ class ExportTable:
             root = dataset.root if dataset else self._root
             vocabulary.refuse_unjoined_tables(root, known_columns, is_dataset=dataset is not None)
             rows = filter_rows(rows, where, vocabulary, hint)
-        if self._excluded_ids is not None:
-            rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], self._excluded_ids)))
         return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
     def iter_shard_runs(self, where: str | None) -> Iterator[tuple[ClipShape, str, str, int, str]]:

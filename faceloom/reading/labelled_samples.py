@@ -23,8 +23,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.arrow.id_index import IdIndex
-from faceloom.curation.audio.clip_speech import SPEECH_KEYS, describe_sample_speech
-from faceloom.curation.audio.transcript import WORDS_COLUMN
+from faceloom.curation.audio.clip_speech import SPEECH_COLUMNS, SPEECH_KEYS, describe_sample_speech
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
@@ -33,7 +32,6 @@ from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.left_out import group_ids_by_block
-from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.shards.reader import MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.own_fields import list_stored_fields
@@ -140,7 +138,7 @@ class _LabelledDataset(ShardedDataset):
         ]
         self._describes_speech = not decoder.keys.keys().isdisjoint(SPEECH_KEYS)
         if self._describes_speech:
-            self._columns += [name for name in (TURNS_COLUMN, WORDS_COLUMN) if name in table.schema.names]
+            self._columns += [name for name in SPEECH_COLUMNS if name in table.schema.names]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
             # Reading no blocks and touching these cached properties loads the people, review decisions and receipts
@@ -207,5 +205,5 @@ class _LabelledDataset(ShardedDataset):
             raise UserError(
                 f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {quote_path(self.root)}`"
             )
-        meta = value | labels.slice(label_row, 1).to_pylist()[0]
-        return meta | describe_sample_speech(meta) if self._describes_speech else meta
+        (cells,) = labels.slice(label_row, 1).to_pylist()
+        return value | cells | (describe_sample_speech(value, cells) if self._describes_speech else {})

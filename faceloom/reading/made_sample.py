@@ -1,10 +1,11 @@
 """The sample that :func:`faceloom.make_samples` yields, which belongs to no dataset."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
 
+from faceloom.curation.audio.clip_speech import SPEECH_KEYS, describe_sample_speech
 from faceloom.errors import UserError
 from faceloom.reading.dataset import DEFAULT_FIELDS
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
@@ -22,6 +23,9 @@ class MadeSample(NotebookSample):
     It prints as one line, and a notebook displays it as a playing video. :meth:`decode` gives its arrays and JSON as
     they are stored, and :meth:`torch` the inputs of a model.
     """
+
+    texts: Mapping[str, str] | None = None
+    """The text columns of the sample's row in the ledger, which hold its turns and its words."""
 
     @property
     def clip_id(self) -> str | None:
@@ -44,11 +48,14 @@ class MadeSample(NotebookSample):
         """
         fields = DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else fields
         name = f"the sample {self.clip_id}"
-        decoder = SampleDecoder(name, fields, list(self), dict.fromkeys(_TEXT_KEYS, "") | STORED_META_KEYS, audio_rate)
+        keys = dict.fromkeys((*_TEXT_KEYS, *SPEECH_KEYS), "") | STORED_META_KEYS
+        decoder = SampleDecoder(name, fields, list(self), keys, audio_rate)
         if missing_fields := [field for field in decoder.stored if field not in self]:
             raise UserError(f"{name} has no field {missing_fields[0]!r}; it has: {', '.join(self)}")
 
+        sample = self.decode()
+        if not decoder.keys.keys().isdisjoint(SPEECH_KEYS):
+            sample[META_FIELD] |= describe_sample_speech(sample[META_FIELD], self.texts or {})
+
         # The decoded arrays are read-only views of the bytes, which a tensor must not share.
-        return decoder(
-            {key: value.copy() if isinstance(value, np.ndarray) else value for key, value in self.decode().items()}
-        )
+        return decoder({key: value.copy() if isinstance(value, np.ndarray) else value for key, value in sample.items()})

@@ -26,6 +26,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.id_index import is_among
+from faceloom.curation.audio.clip_speech import SPEECH_COLUMNS, describe_sample_speech
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.notebook import NotebookSample
 from faceloom.shards.contents.stored_layer import read_verified_bytes
@@ -208,14 +209,15 @@ class SelectedSamples:
         self, spans: Sequence[SampleRange], random: Random | None
     ) -> Iterator[Callable[[TakedownGaps], NotebookSample | None]]:
         """Yield one function per sample that reads it when called with the current takedown gaps."""
+        columns = ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys]
+        columns += [name for name in SPEECH_COLUMNS if name in self._table.schema.names]
+
         # Read one block at a time. For several scattered blocks, the table would read a whole volume of the catalogue
         # (its cache of many blocks' tables) for each.
         for block, start, stop in spans:
             # The labels are the values that may have changed since the tar was written: caption, prompt and person, and
             # keys such as the licence if the user has corrected them.
-            rows = self._table.read(
-                ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [block]
-            ).to_pylist()
+            rows = self._table.read(columns, "stored", [block]).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
 
             # The indexes are read once per block, and again after a takedown, which makes the gaps a new object.
@@ -301,7 +303,8 @@ class SelectedSamples:
 
         Args:
             key: The sample's id.
-            labels: The sample's current values from the table, which are merged into its ``meta.json``.
+            labels: The sample's current values from the table, which are merged into its ``meta.json``. The turns and
+                words among them are first converted to the sample's role, masks and timed words.
             read_indexes: Returns the block's indexes, by layer.
         """
         entries = {layer: index.get(key, {}) for layer, index in read_indexes(gaps).items()}
@@ -322,9 +325,9 @@ class SelectedSamples:
 
         # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.
         flow = json.loads(sample.pop(_FLOW_META_FIELD, "null"))
-        sample[_META_FIELD] = encode_field(
-            _META_FIELD, amended_meta(json.loads(sample[_META_FIELD]), flow, TOKENS_LAYER in entries) | labels
-        )
+        meta = amended_meta(json.loads(sample[_META_FIELD]), flow, TOKENS_LAYER in entries)
+        plain_labels = {name: value for name, value in labels.items() if name not in SPEECH_COLUMNS}
+        sample[_META_FIELD] = encode_field(_META_FIELD, meta | plain_labels | describe_sample_speech(meta, labels))
         return sample
 
     def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> dict[FieldName, bytes]:

@@ -1,5 +1,6 @@
 """``make_samples``: the fields of a sample agree with its own pixels, and a user's networks take the place of ours."""
 
+import json
 import multiprocessing
 import pickle
 import shutil
@@ -126,6 +127,16 @@ def test_a_sample_decodes_to_the_inputs_of_a_model(made_sample, sample):
     for field in ("vidoe", "depth.npy"):
         with pytest.raises(UserError, match=f"has no field '{field}'"):
             made_sample.torch(field)
+
+
+def test_a_sample_decodes_to_its_role_and_masks(made_sample, sample):
+    assert isinstance(made_sample.texts, dict)
+    assert made_sample.torch("speech_role")["speech_role"] == "", "its video has no audio"
+    spoken = pickle.loads(pickle.dumps(made_sample))  # noqa: S301
+    spoken["meta.json"] = json.dumps(sample["meta.json"] | {"audio": "kept", "fps": 12, "audio_moved_ms": 250}).encode()
+    spoken.texts = {"turns": '[[-0.6,1,"speaking"],[1,9,"silent"]]'}
+    tensors = spoken.torch(["speech_role", "speaking_mask"])
+    assert (tensors["speech_role"], tensors["speaking_mask"].tolist()) == ("speaking", [True] * 15 + [False] * 34)
 
 
 def test_the_callers_torch_settings_change_no_byte_and_hold_between_samples(tmp_path):

@@ -5,6 +5,7 @@ import json
 import wave
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
@@ -19,6 +20,7 @@ from faceloom.exports.options import ExportOptions
 from faceloom.exports.outcomes import find_fragment, store_record
 from faceloom.exports.plan import prepare
 from faceloom.managing.repack import repack
+from faceloom.reading.export_table import ExportTable
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.takedown.findings import Request
 from tests import videos
@@ -81,10 +83,15 @@ def test_mask_and_word_begin_with_the_exported_sound_after_any_shift(tmp_path, l
     assert (row["speaking_mask"].index("1"), row["speaking_mask"].count("1")) == (round(25 * heard_s), 20)
     assert json.loads(row["timed_words"])[0]["start_s"] == pytest.approx(heard_s, abs=0.003)
 
-    (sample,) = faceloom.open(dataset).torch(SPEECH_KEYS)
+    # The ledger's column of shifts is null here, and must not replace the sample's own shift.
+    (sample,) = faceloom.open(dataset).torch([*SPEECH_KEYS, "audio_moved_ms"])
     assert sample["speaking_mask"].shape == sample["other_voice_mask"].shape == (49,)
     assert sample["speaking_mask"].nonzero()[0] == round(12 * heard_s)
     assert json.loads(sample["timed_words"])[0]["start_s"] == pytest.approx(heard_s, abs=0.003)
+
+    (streamed,) = (sample["meta.json"] for sample in faceloom.open(dataset).webdataset([]).decode())
+    assert (streamed["speaking_mask"].index("1"), len(streamed["speaking_mask"])) == (round(12 * heard_s), 49)
+    assert streamed["timed_words"] == sample["timed_words"]
 
 
 @pytest.mark.parametrize(
@@ -150,9 +157,19 @@ def test_a_listener_names_the_speaker_while_the_export_has_that_clip(conversatio
     batch = default_collate([dict(sample["meta.json"]) for sample in faceloom.open(out).torch(["meta.json"])])
     assert sorted(map(len, batch["speaking_mask"])) == [0, 37, 37, 37, 37]
 
+    in_mix = ExportTable(out, faceloom.open(out).read_shard_list(), excluded_ids=pa.chunked_array([ids[:1]]))
+    assert in_mix.read(["speaker_clip"], None)[0].to_pylist() == [None] * 4
+
     decide(dataset, "drop", ids[0])
     packed_exports.export(dataset, out, frames=37, fps=12)
     assert read_column(out, "speaker_clip") == dict.fromkeys(ids[1:])
+
+
+def test_a_stream_ignores_a_users_own_columns_with_the_names_of_turns_and_words(conversation):
+    dataset, _, _ = conversation
+    set_columns(dataset, turns=["left", "3", "[1]", "", None], transcript_words=[12.0] * 5)
+    metas = [sample["meta.json"] for sample in faceloom.open(dataset).webdataset([]).decode()]
+    assert [meta[key] for meta in metas for key in SPEECH_KEYS] == [""] * 20
 
 
 def test_an_export_that_began_without_speech_keeps_its_keys_and_reads_as_unknown(conversation):
