@@ -27,14 +27,12 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, ClassVar, Literal, Union, get_args, get_origin
 
-import yaml
 from annotated_types import Ge, Gt, Le, Lt
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
 from faceloom.errors import UserError
-from faceloom.text.settings_yaml import load_yaml
 from faceloom.text.yaml_spelling import resolve_raw_settings
 
 
@@ -355,9 +353,16 @@ def _restrict_fields_set(section: Section, user_settings: Mapping[str, Any]) -> 
     section.model_fields_set.intersection_update(user_settings)
 
 
-_parse_yaml = lru_cache(maxsize=16)(load_yaml)
-"""A cached YAML parser, because ``faceloom build`` reloads its configuration for each setting that it adapts or suggests.
-"""
+@lru_cache(maxsize=16)
+def _parse_yaml(text: str | bytes, name: str, *, keep_spelling: bool) -> Any:
+    """Parse YAML as :func:`load_yaml` does.
+
+    The result is cached, because ``faceloom build`` reloads its configuration for each setting that it adapts or
+    suggests. PyYAML is imported on first use, because a reader of datasets needs only :class:`Section`.
+    """
+    from faceloom.text.settings_yaml import load_yaml
+
+    return load_yaml(text, name, keep_spelling=keep_spelling)
 
 
 def _read_yaml(path: Path) -> dict[str, Any]:
@@ -366,6 +371,8 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     Values in a user's file keep their spelling, so that :func:`resolve_raw_settings` can later read ``no`` or ``1.10``
     as text where a setting needs text.
     """
+    import yaml
+
     try:
         is_user_file = path.parent != _packaged_folder()
         tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), keep_spelling=is_user_file))
@@ -398,6 +405,10 @@ def _get_part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
 
 def _apply_override(tree: dict[str, Any], override: str) -> None:
     """Apply an override ``a.b=c`` to a tree in place. The value is parsed as YAML, or kept as text if that fails."""
+    import yaml
+
+    from faceloom.text.settings_yaml import load_yaml
+
     key, equals, value = override.partition("=")
     if not equals or not key:
         raise UserError(f"--set takes section.key=value, not {override!r}")

@@ -5,8 +5,9 @@ every 50 samples, but only the first block has a tar. The two builds of the mix 
 two of their faces are alike, so comparing them takes less time than for real footage.
 
 Each reader runs in a new fork of a process that has imported only other packages, such as PyTorch. So the time includes
-Faceloom's own imports, but not those that a trainer needs anyway. The two checkouts take turns, and the result is the
-median ratio of the pairs. The first pair is reported apart, because a mix then compares its datasets.
+Faceloom's own imports, but not those that a trainer needs anyway. The two checkouts run at once on one CPU, so that
+other load slows both alike, and the result is the median ratio of the pairs. The first pair is reported apart, because
+a mix then compares its datasets.
 """
 
 import argparse
@@ -54,6 +55,7 @@ import gc, os, sys, time
 import fsspec, numpy, pyarrow, pyarrow.compute, pyarrow.parquet, pydantic, torch, torch.utils.data
 pyarrow.array([])  # PyArrow imports pandas at its first use.
 gc.freeze()
+os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
 for line in sys.stdin:
     if child := os.fork():
         if os.waitpid(child, 0)[1]:
@@ -100,7 +102,7 @@ def main() -> None:
             for checkout in (args.checkout, Path(__file__).parents[2])
         ]
         for name in args.readers:
-            first, *pairs = ([_time(server, _READERS[name]) for server in servers] for _ in range(1 + args.pairs))
+            first, *pairs = (_time(servers, _READERS[name]) for _ in range(1 + args.pairs))
             before_s, after_s = map(median, zip(*pairs, strict=True))
             ratios = sorted(after / before for before, after in pairs)
             print(
@@ -110,12 +112,11 @@ def main() -> None:
             )
 
 
-def _time(server: subprocess.Popen[str], code: str) -> float:
-    """Return the CPU seconds that a line of code takes in a fork of the server."""
-    assert server.stdin
-    assert server.stdout
-    print(code, file=server.stdin, flush=True)
-    return float(server.stdout.readline())
+def _time(servers: list[subprocess.Popen[str]], code: str) -> list[float]:
+    """Run a line of code in a fork of each server, all at once, and return their CPU seconds."""
+    for server in servers:
+        print(code, file=server.stdin, flush=True)
+    return [float(server.stdout.readline()) for server in servers if server.stdout]
 
 
 def _make_up(root: Path, num_blocks: int, seed: int, original: Path | None = None) -> Path:

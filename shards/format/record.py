@@ -31,11 +31,12 @@ class SealedRecord(Record):
     @property
     def checksum(self) -> str:
         """The sha256 of the content. It also identifies every file that the content lists by its sha256."""
-        return hashlib.sha256(json.dumps(self._to_json_dict(), sort_keys=True, allow_nan=False).encode()).hexdigest()
+        return _hash_tree(self._to_json_dict())
 
     def to_bytes(self) -> bytes:
         """Serialise the content and its checksum as JSON with sorted keys."""
-        tree = self._to_json_dict() | {"checksum": self.checksum}
+        tree = self._to_json_dict()
+        tree["checksum"] = _hash_tree(tree)
         return json.dumps(tree, sort_keys=True, indent=1, ensure_ascii=False, allow_nan=False).encode() + b"\n"
 
     def write(self, path: Path) -> None:
@@ -81,3 +82,8 @@ class SealedRecord(Record):
     def _to_json_dict(self) -> dict[str, Any]:
         """Return the content as plain JSON values, without the checksum."""
         return self.model_dump(mode="json")
+
+
+def _hash_tree(tree: dict[str, Any]) -> str:
+    """Return the sha256 of a record's plain JSON values."""
+    return hashlib.sha256(json.dumps(tree, sort_keys=True, allow_nan=False).encode()).hexdigest()
