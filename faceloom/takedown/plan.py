@@ -280,7 +280,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         uncompared_rows = copies[dataset_index].uncompared
         gaps = tuple(find_alias_gaps(remaining_rows, TakedownKeys(keys), taken_down))
         gaps += tuple(find_untracked_gaps(untracked_by_dataset[dataset_index]))
-        if dataset_index in original_indices and not videos.originals[dataset_index] and len(remaining_rows):
+        if dataset_index in named_indices and not videos.originals[dataset_index] and len(remaining_rows):
             late_gaps = tuple(find_late_gaps(TakedownKeys(dataset_earlier_keys), taken_before, present_keys))
             # A dataset without signatures could not have been compared earlier either, and gets the same note as then.
             if late_gaps and not block_numbers(root / SIGNATURE_FOLDER):

@@ -35,7 +35,7 @@ Work = Literal["new", "resumed", "update"]
 """What the samples are needed for, which decides whether a dataset is refused as a whole.
 
 - ``new``: a new reader, run or derivative. The build must be finished, a repack must be up to date, and
-  datasets that are mixed must have had each other's takedowns.
+  datasets that are mixed must have completed each other's takedowns.
 - ``resumed``: a run that has its own list of samples. Only a repack that has missed a takedown is refused.
 - ``update``: a step of a command that is still changing the dataset, an update of an export, or a report. Nothing is
   refused, so a repack lacks the samples that its original has since dropped or replaced.

@@ -1,6 +1,7 @@
 """Apply the takedowns of some datasets to the others that are used with them."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import permutations
 from logging import getLogger
@@ -15,11 +16,21 @@ from faceloom.arrow.id_index import is_among
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.originals import UNREADABLE, find_originals
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions import left_out
 from faceloom.shards.format.source_identity import strip_audio_checksums
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import COLUMNS, PERSON_COLUMNS, TakedownKeys, key_of, read_takedown_keys
+from faceloom.shards.side_tables.receipts import (
+    COLUMNS,
+    LATE,
+    PERSON_COLUMNS,
+    Receipt,
+    TakedownKeys,
+    key_of,
+    read_receipts,
+    read_takedown_keys,
+)
 from faceloom.shards.side_tables.relations import concat_relations
 
 logger = getLogger(__name__)
@@ -35,14 +46,15 @@ def refuse_unshared_takedowns(tables: Sequence[SampleTable]) -> None:
     """Raise :class:`UserError` if one of the datasets of a mix has missed a takedown of footage or people in another.
 
     That dataset may have the footage in another file, which nothing can recognise any more, because a takedown deletes
-    the signatures. The takedown of a licence spares such copies, and so does not count.
+    the signatures. So a dataset that got the takedown late is refused too, until the user has looked through it. The
+    takedown of a licence spares such copies, and so does not count.
     """
+    roots = [*dict.fromkeys(table.root for table in tables)]
     for table, source in permutations(tables, 2):
         if not any(
             key.partition(":")[0] in _FOOTAGE_KINDS for key in table.taken_down.find_lacking(source.taken_down.keys)
         ):
             continue
-        roots = [*dict.fromkeys(other.root for other in tables)]
         remedy = f"run: {format_command('takedown', *roots)}"
         if any(other.taken_down.knows("licence") for other in tables):
             remedy += (
@@ -54,6 +66,31 @@ def refuse_unshared_takedowns(tables: Sequence[SampleTable]) -> None:
             f"apply the takedowns to all datasets of the mix, {remedy}\nThe command cannot recognise a copy that was "
             "encoded again, because the fingerprints of the footage were deleted; it says how to remove one yourself"
         )
+    for table in tables if len(roots) > 1 else ():
+        if unchecked := _find_unchecked_dataset(table):
+            raise UserError(
+                f"{unchecked} got a takedown after the fingerprints of the footage were deleted, and may still contain "
+                "a copy that was encoded again; look through it, take down any copy from all datasets of the mix with "
+                f"--source, and then run: {format_command('takedown', unchecked, '--checked')}"
+            )
+
+
+def _find_unchecked_dataset(table: SampleTable) -> Path | None:
+    """Return the oldest of a dataset and its originals that got a takedown late, and that the user has not checked."""
+    if not table.receipts:
+        return None
+
+    # A repack that is cleaned together with its original leaves the record of the gap to the original.
+    with suppress(*UNREADABLE):
+        for original in reversed(find_originals(table.root, table.record, searches_buckets=False)):
+            if any(map(_is_unchecked, read_receipts(original))):
+                return original
+    return table.root if any(map(_is_unchecked, table.receipts)) else None
+
+
+def _is_unchecked(receipt: Receipt) -> bool:
+    """Return whether a takedown came too late to search for copies, and the user has not passed ``--checked`` since."""
+    return TakedownKeys(frozenset(receipt.unsearched).difference(receipt.checked)).knows(LATE)
 
 
 def find_taken_down_elsewhere(tables: Sequence[SampleTable], others: Sequence[Path]) -> list[pa.Table]:

@@ -42,6 +42,10 @@ SPARED = "spared-"
 A takedown may cover several datasets, and a name or id of the removed footage may mean unrelated footage in one of
 them. With the prefix, the key matches nothing there, but still shows that the takedown was applied.
 """
+LATE = "late"
+"""The kind of key in ``Receipt.unsearched`` which says that a dataset got a takedown after the signatures of the
+removed footage were deleted, and so was not searched for its copies.
+"""
 COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",

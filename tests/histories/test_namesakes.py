@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
-from unittest.mock import patch
 
 from hypothesis import note
 from hypothesis import strategies as st
@@ -145,6 +144,9 @@ class NamesakeHistory(RuleBasedStateMachine):
             self.succeed(self.joint, "takedown", "--source", source)
             self.succeed(self.apart[source.corpus], "takedown", "--source", source.key)
 
+            # The mix of the two builds is refused until both have had the takedown.
+            self.succeed(self.apart["jan"], "takedown", self.apart["feb"].out, "--checked")
+
     def take_down_copies(self, source):
         """A namesake with the same bytes goes too."""
         with self.check_takedown(source):
@@ -196,9 +198,7 @@ class NamesakeHistory(RuleBasedStateMachine):
             assert [take for take, _ in studio.trained()] == own_takes
         builds = [studio.out for studio in self.apart.values()]
         self.succeed(self.apart["jan"], "copies", builds[1])
-        # A stranger is taken down from one build only. Past the refusal of such a mix, the namesake must still be there.
-        with patch("faceloom.usable.takedowns.refuse_unshared_takedowns"):
-            samples = list(faceloom.open(builds).torch(["video.mp4"]))
+        samples = list(faceloom.open(builds).torch(["video.mp4"]))
         assert sorted(recognise(bytes(sample["video.mp4"])) for sample in samples) == sorted({*self.takes.values()})
         assert len({sample["__key__"] for sample in samples}) == len(samples)
 

@@ -47,14 +47,33 @@ def test_a_mix_is_refused_until_a_takedown_has_reached_all_its_datasets_and_a_na
     assert (list_served(first, second), len(mix), len(faceloom.open(second))) == (["0 b", "1 a"], 2, 1)
 
 
-def test_an_unrelated_dataset_loses_nothing_to_the_takedown_that_lets_it_be_mixed(tmp_path):
+def test_an_unrelated_dataset_loses_nothing_to_the_takedown_that_lets_it_be_mixed(tmp_path, run):
     first = built(tmp_path / "first", in_file("1:camera", CAMERA), in_file("1:other", OTHER))
     second = built(tmp_path / "second", make_video("camera.mp4", BO, "1:bo"), make_video("cy.mp4", CY, "1:cy"))
     take([first], Request(sources=("camera.mp4",)))
     with pytest.raises(UserError, match="has not had a takedown"):
         list_served(second, first)
-    take([second, first], Request())
+    assert (run("takedown", second, first)[0], run("takedown", second, "--checked")[0]) == (1, 0)
     assert list_served(second, first) == ["0 camera.mp4", "0 cy.mp4", "1 other.mp4"]
+
+
+@pytest.mark.parametrize(("cleaned", "mixed"), [("second", "second"), ("second", "packed"), ("packed", "packed")])
+def test_a_mix_is_refused_until_the_user_has_looked_for_copies_of_an_earlier_takedown(tmp_path, run, cleaned, mixed):
+    first = built(tmp_path / "first", in_file("1:camera", CAMERA), in_file("1:other", OTHER))
+    second = built(tmp_path / "second", in_file("1:proxy", PROXY), make_video("cy.mp4", CY, "1:cy"))
+    repack(second, tmp_path / "packed", 2)
+    cleaned, mixed = tmp_path / cleaned, tmp_path / mixed
+    assert run("takedown", first, "--source", "camera.mp4")[0] == 0
+    for _ in range(2):
+        code, told, _ = run("takedown", first, cleaned)
+        assert (code, "was taken down earlier" in told) == (1, True)
+        with pytest.raises(UserError, match=f"run: faceloom takedown {cleaned} --checked"):
+            list_served(first, mixed)
+    assert len(faceloom.open(mixed)) == 2
+
+    assert run("takedown", first, cleaned, "--source", "a_proxy.mp4")[0] == 0
+    assert run("takedown", cleaned, "--checked")[0] == 0
+    assert list_served(first, mixed) == ["0 other.mp4", "1 cy.mp4"]
 
 
 def test_a_mix_obeys_the_takedown_of_a_licence_without_deleting_that_footage(tmp_path, caplog):

@@ -17,7 +17,7 @@ from faceloom.duplicates.groups import get_entry_ids
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.source_identity import format_video_time
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import TakedownKeys, key_of
+from faceloom.shards.side_tables.receipts import LATE, TakedownKeys, key_of
 from faceloom.shards.side_tables.sources import read_sources
 from faceloom.takedown.rows import mask_among, mask_equal, mask_kept, qualify_names
 from faceloom.takedown.search.contents import find_aliased_rows
@@ -33,6 +33,10 @@ _UNCOMPARED = "uncompared"
 _UNCOMPARED_WARNING = (
     "duplicates of {} were not searched for, because a face that was not tracked has no fingerprint; look for them "
     "yourself, and take them down with --source"
+)
+_LATE_WARNING = (
+    "this dataset was not searched for duplicates of the footage that was taken down earlier, because its "
+    "fingerprints were deleted then; look for them yourself, and take them down with --source"
 )
 _LOOK_ADVICE = "look for the person with `faceloom people`"
 
@@ -129,6 +133,8 @@ def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: TakedownKeys)
         )
     if keys := _select_keys(earlier_gap_keys.keys, _UNCOMPARED):
         yield SearchGap(_UNCOMPARED_WARNING.format("a video that was taken down"), keys)
+    if keys := _select_keys(earlier_gap_keys.keys, LATE):
+        yield SearchGap(_LATE_WARNING, keys)
 
 
 def find_untracked_gaps(spans: Sequence[FootageSpan]) -> Iterator[SearchGap]:
@@ -185,11 +191,7 @@ def find_late_gaps(
     video_keys = _select_keys(lacking_keys, "content", "partial", *(["file"] if lacks_checksums else []))
     needs_removed_rows = lacks_checksums or _select_keys(lacking_keys, "track", "lane")
     if not video_keys <= present_keys or (needs_removed_rows and not _select_keys(present_keys, "file")):
-        yield SearchGap(
-            "this dataset was not searched for duplicates of the footage that was taken down earlier, because its "
-            "fingerprints were deleted then; look for them yourself, and take them down with --source",
-            frozenset([key_of(_UNCOMPARED, " ".join(sorted(footage_keys)))]),
-        )
+        yield SearchGap(_LATE_WARNING, frozenset([key_of(LATE, " ".join(sorted(footage_keys)))]))
 
 
 def _select_keys(keys: frozenset[str], *kinds: str) -> frozenset[str]:
