@@ -127,7 +127,7 @@ def _describe_panel(stretch: Mapping[str, Any]) -> str:
     if not (panel := stretch.get(PANEL_KEY)):
         return ""
     x, y, width, height = panel
-    panel_text = f"the person's panel of a split screen ({width}×{height} px at x={x}, y={y})"
+    panel_text = f"the person's panel of a split screen, inset or padded video ({width}×{height} px at x={x}, y={y})"
     if side := stretch.get(SEAM_KEY):
         return f", because the {side} border of {panel_text} cuts it off"
     return f"; the crop must stay within {panel_text}"
