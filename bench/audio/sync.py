@@ -26,7 +26,7 @@ from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import scan_census_frames
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.analysis.track import track_face_in_frames
-from faceloom.curation.audio.lip_sync import IN_SYNC_MS, MIN_GAIN, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.lip_sync import IN_SYNC_MS, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.sync_fit import SpeechRecording, fit, speech_in_steps
 from faceloom.curation.character.faces import FaceFinder
@@ -43,6 +43,7 @@ from faceloom.weights.models import model_path
 LENGTHS_S = (4.0, 8.0, 16.0)
 DELAYS_MS = range(-400, 401, 100)
 CLEAR_MS = 200
+MIN_GAIN = 0.2  # below it, lips and audio match too poorly for their delay to mean anything
 LEAST_SPEECH, LEAST_FOUND = 0.5, 0.9
 STRANGERS = 20  # other sounds that each window is compared with
 

@@ -25,8 +25,6 @@ MAX_STEPS = 30
 """The largest delay that is tried in each direction, in steps. It equals 600 ms."""
 IN_SYNC_MS = 120
 """The largest offset at which lips and audio count as in sync."""
-MIN_GAIN = 0.2
-"""The :attr:`Delay.gain` below which lips and audio match too poorly for their delay to mean anything."""
 MARK = rb'\{"made_from": '
 """A regular expression that matches the beginning of a file written from :meth:`LipSync.to_json`."""
 
