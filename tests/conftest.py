@@ -24,7 +24,14 @@ if TYPE_CHECKING:
 # Without this, pytest would explain a failed assert only in a test file, and not in the helpers beside it.
 pytest.register_assert_rewrite(*(f"tests.{file.parent.name}" for file in Path(__file__).parent.glob("*/__init__.py")))
 
-pytest_plugins = ["tests.scratch", "tests.skips", "tests.fork_server", "tests.budget.deferring", "tests.budget.record"]
+pytest_plugins = [
+    "tests.closing",
+    "tests.scratch",
+    "tests.skips",
+    "tests.fork_server",
+    "tests.budget.deferring",
+    "tests.budget.record",
+]
 
 # For the one slow test that needs a real model of the hub. Processes of pytest-xdist inherit it.
 os.environ.setdefault("USERS_HF_HUB_CACHE", os.environ.get("HF_HUB_CACHE", ""))
@@ -143,12 +150,12 @@ def _transfers_folder() -> Path:
 
 
 @pytest.fixture(scope="session")
-def browser() -> Iterator["Browser"]:
+def browser() -> "Browser":
     """One for all tests of a process: Playwright's synchronous interface cannot be entered a second time."""
     from tests.browser import chromium
+    from tests.closing import UNTIL_THE_END
 
-    with chromium() as browser:
-        yield browser
+    return UNTIL_THE_END.enter_context(chromium())
 
 
 @pytest.fixture
@@ -160,11 +167,11 @@ def visit(browser: "Browser") -> Iterator["Visit"]:
 
 
 @pytest.fixture(scope="session")
-def _endpoint() -> Iterator["Endpoint"]:
+def _endpoint() -> "Endpoint":
+    from tests.closing import UNTIL_THE_END
     from tests.s3 import s3_endpoint
 
-    with s3_endpoint() as endpoint:
-        yield endpoint
+    return UNTIL_THE_END.enter_context(s3_endpoint())
 
 
 @pytest.fixture

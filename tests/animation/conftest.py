@@ -10,13 +10,13 @@ import torch
 from transformers import SiglipVisionConfig, SiglipVisionModel
 
 from faceloom.landmarks.face_reader import FaceReader
+from tests.closing import UNTIL_THE_END
 from tests.training.tiny import save_release
 
 
 @pytest.fixture(scope="session")
-def reader(task_file: Path) -> Iterator[FaceReader]:
-    with FaceReader("mediapipe", "tests/animation") as reader:
-        yield reader
+def reader(task_file: Path) -> FaceReader:
+    return UNTIL_THE_END.enter_context(FaceReader("mediapipe", "tests/animation"))
 
 
 class Inverting:

@@ -3,7 +3,7 @@
 And a made-up dataset with the command in process, for those that ask a ledger.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import cv2
@@ -13,13 +13,14 @@ import pytest
 from faceloom.curation.character.config import CensusConfig
 from faceloom.curation.character.faces import FaceFinder
 from tests import fetched
+from tests.closing import UNTIL_THE_END
 
 
 @pytest.fixture(scope="session")
-def finder(task_file: Path) -> Iterator[FaceFinder]:
+def finder(task_file: Path) -> FaceFinder:
     finder = FaceFinder(task_file, CensusConfig())
-    yield finder
-    finder.close()
+    UNTIL_THE_END.callback(finder.close)
+    return finder
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,6 @@
 """The talking man, what is seen of him, and what can be done to a video of him."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
@@ -8,14 +8,14 @@ import pytest
 
 from faceloom.evaluation.footage import Footage, of_frames
 from faceloom.evaluation.track import FaceTrack, FaceTracker
+from tests.closing import UNTIL_THE_END
 
 FPS = 10.0
 
 
 @pytest.fixture(scope="session")
-def faces(task_file: Path) -> Iterator[FaceTracker]:
-    with FaceTracker(task_file) as tracker:
-        yield tracker
+def faces(task_file: Path) -> FaceTracker:
+    return UNTIL_THE_END.enter_context(FaceTracker(task_file))
 
 
 @pytest.fixture(scope="session")

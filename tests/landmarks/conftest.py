@@ -1,11 +1,13 @@
 """Real faces for the tests: MediaPipe run on the packaged footage of a talking man."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
 import pytest
+
+from tests.closing import UNTIL_THE_END
 
 
 @dataclass(frozen=True)
@@ -28,7 +30,7 @@ def talking_man(man: np.ndarray) -> np.ndarray:
 
 
 @pytest.fixture(scope="session")
-def landmarker(task_file: Path) -> Iterator[Landmarker]:
+def landmarker(task_file: Path) -> Landmarker:
     import mediapipe as mp
     from mediapipe.tasks.python import BaseOptions, vision
 
@@ -37,21 +39,21 @@ def landmarker(task_file: Path) -> Iterator[Landmarker]:
         output_face_blendshapes=True,
         output_facial_transformation_matrixes=True,
     )
-    with vision.FaceLandmarker.create_from_options(options) as model:
+    model = UNTIL_THE_END.enter_context(vision.FaceLandmarker.create_from_options(options))
 
-        def detect(frames: np.ndarray) -> Detections:
-            results = [
-                model.detect(mp.Image(image_format=mp.ImageFormat.SRGB, data=np.ascontiguousarray(frame)))
-                for frame in frames
-            ]
-            return Detections(
-                points=np.array([[(p.x, p.y, p.z) for p in r.face_landmarks[0]] for r in results], dtype=np.float32),
-                blendshapes=np.array([[b.score for b in r.face_blendshapes[0]] for r in results], dtype=np.float32),
-                blendshape_names=[b.category_name for b in results[0].face_blendshapes[0]],
-                pose=np.array([r.facial_transformation_matrixes[0] for r in results]),
-            )
+    def detect(frames: np.ndarray) -> Detections:
+        results = [
+            model.detect(mp.Image(image_format=mp.ImageFormat.SRGB, data=np.ascontiguousarray(frame)))
+            for frame in frames
+        ]
+        return Detections(
+            points=np.array([[(p.x, p.y, p.z) for p in r.face_landmarks[0]] for r in results], dtype=np.float32),
+            blendshapes=np.array([[b.score for b in r.face_blendshapes[0]] for r in results], dtype=np.float32),
+            blendshape_names=[b.category_name for b in results[0].face_blendshapes[0]],
+            pose=np.array([r.facial_transformation_matrixes[0] for r in results]),
+        )
 
-        yield detect
+    return detect
 
 
 @pytest.fixture(scope="session")
