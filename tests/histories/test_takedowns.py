@@ -268,8 +268,8 @@ def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
     assert "footage of short.mp4 that was rejected before any face was compared" in told
 
     told = built.take_down("--person", person, "--source", "short.mp4")
-    assert ("before any face was compared" in told, "duplicates of short.mp4 were not" in told) == (False, True)
-    built.take_down("--person", person, "--source", "short.mp4", "--checked")
+    assert "were not searched" not in told, "no copy of one second could be recognised, even with a tracked face"
+    assert "before any face was compared" not in told
 
     assert read_verdicts(built) == [(True, {})] * 2
 
