@@ -24,7 +24,7 @@ import pyarrow as pa
 
 from faceloom.array_types import Ints
 from faceloom.arrow.codes import factorize
-from faceloom.duplicates.copies import Alignment, find_alignments, to_array
+from faceloom.duplicates.copies import Alignment, to_array
 from faceloom.duplicates.exchange import (
     AddressedTables,
     Parcel,
@@ -40,12 +40,11 @@ from faceloom.duplicates.tracks import (
     SOURCE_COLUMNS,
     TRACKS_TABLE,
     add_frame_rates,
-    factorize_sources,
-    join_signatures,
     list_versions,
     name_track_sources,
     read_tracks,
 )
+from faceloom.duplicates.useful_pairs import align_useful_pairs
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.memos import read_memo, write_memo
@@ -139,10 +138,7 @@ class CopySearch:
         searched as a whole.
         """
         if self._all_tracks is not None:
-            # Sources are numbered from 0, so `any()` is false if there is only one, and then there is nothing to
-            # compare.
-            sources = factorize_sources(self._all_tracks)
-            alignments = to_array(find_alignments(join_signatures(self._all_tracks), sources) if sources.any() else [])
+            alignments = align_useful_pairs(self._all_tracks)
             return CopySearchResult(
                 np.concatenate([alignments, mark_recurring(self._all_tracks)]) if self._finds_replays else alignments
             )

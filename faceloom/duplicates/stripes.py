@@ -16,13 +16,15 @@ Tracks whose looks do not meet are never aligned, so the result is the same as t
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from faceloom.array_types import Ints
-from faceloom.duplicates.copies import HALF_HASH_BITS, find_alignments, iter_near_pairs, select_portion, to_array
+from faceloom.duplicates.copies import HALF_HASH_BITS, iter_near_pairs, select_portion
 from faceloom.duplicates.exchange import (
     AddressedTables,
     Parcel,
@@ -32,10 +34,11 @@ from faceloom.duplicates.exchange import (
 )
 from faceloom.duplicates.recurrences import mark_recurring
 from faceloom.duplicates.tracks import SOURCE_COLUMNS, factorize_sources, join_signatures, read_tracks
+from faceloom.duplicates.useful_pairs import align_useful_pairs, mask_sampled
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import Catalogue
 
-_SIGNATURE_COLUMNS = ["looks", "faces", "motion"]
+_SIGNATURE_COLUMNS = ["looks", "faces", "motion", "samples"]
 _HASH_MULTIPLIER = np.uint64(0x9E3779B97F4A7C15)
 """The bits of a face hash are biased, but the middle bits of its product with this number are not. They select the
 partition.
@@ -45,6 +48,7 @@ _MIN_GUESTS = 20_000
 sorted each time.
 """
 
+_Codes = npt.NDArray[np.uint64]
 _StripeJob = tuple[int, list[Parcel]]
 """The index of a stripe, and the parcels that were sent to it."""
 
@@ -88,24 +92,29 @@ class StripedSearch:
 
     def _send_looks(self, stripe: int) -> AddressedTables:
         """Run round 1: yield the hash codes and track numbers of a stripe's looks, divided into partitions."""
-        signatures = join_signatures(read_tracks(self.catalogue, _SIGNATURE_COLUMNS, self.blocks[stripe]))
+        rows = read_tracks(self.catalogue, _SIGNATURE_COLUMNS, self.blocks[stripe])
+        signatures = join_signatures(rows)
+        is_sampled = mask_sampled(rows)
         for half in (0, 1):
             # Ask for portion 0 of a size that holds all looks. This skips only those without a face, and repeats of the
             # previous hash.
             codes, looks = select_portion(signatures, half, 0, max(1, len(signatures.faces)))
-            tracks = self.starts[stripe] + np.searchsorted(signatures.starts, looks, "right") - 1
+            tracks = np.searchsorted(signatures.starts, looks, "right") - 1
+            numbers = (self.starts[stripe] + tracks).astype(np.uint32)
 
             # Each half of the hash has its own partitions: the even or the odd ones.
             partitions = ((codes >> HALF_HASH_BITS) * _HASH_MULTIPLIER >> HALF_HASH_BITS).astype(np.int64) % (
                 len(self.blocks) // 2
             ) * 2 + half
-            yield from partition_by_receiver(pa.table({"code": codes, "track": tracks.astype(np.uint32)}), partitions)
+            yield from partition_by_receiver(
+                pa.table({"code": codes, "track": numbers, "is_sampled": is_sampled[tracks]}), partitions
+            )
 
     def _find_guests(self, parcels: list[Parcel]) -> AddressedTables:
         """Run round 2: find the pairs of a guest track and its host stripe in one partition, and address each to the
         guest's own stripe.
         """
-        codes, tracks = map(np.asarray, pa.concat_tables(receive_parcels(self.root, parcels)).columns)
+        codes, tracks, is_sampled = map(np.asarray, pa.concat_tables(receive_parcels(self.root, parcels)).columns)
         stripes = self._find_stripes(tracks)
         num_stripes = len(self.blocks)
         # Among the looks that agree in one half, sort those of earlier stripes last, so that a look's possible guests
@@ -116,13 +125,18 @@ class StripedSearch:
         codes = codes[order]
         tracks = tracks[order]
         stripes = stripes[order]
-        new_looks = np.flatnonzero(stripes >= self.num_searched_stripes)
+        is_sampled = is_sampled[order]
+        is_new = stripes >= self.num_searched_stripes
         visits = [np.zeros(0, np.int64)]
         num_pending = 0
 
         # Compare each look of a new stripe with the looks of earlier stripes that share its half. A visit packs the
-        # guest's track and the host's stripe into one number.
-        for host, guest in iter_near_pairs(codes, new_looks, keys.searchsorted(keys[new_looks], "right")):
+        # guest's track and the host's stripe into one number. One of the two tracks must have samples.
+        meetings = chain(
+            _iter_later_near_pairs(codes, keys, np.flatnonzero(is_new & is_sampled), np.arange(len(codes))),
+            _iter_later_near_pairs(codes, keys, np.flatnonzero(is_new & ~is_sampled), np.flatnonzero(is_sampled)),
+        )
+        for host, guest in meetings:
             visits.append(tracks[guest].astype(np.int64) * num_stripes + stripes[host])
             # Remove duplicates from time to time, because a common face meets the same stripe again and again.
             if (num_pending := num_pending + len(guest)) > len(codes):
@@ -155,14 +169,27 @@ class StripedSearch:
 
     def _read_stripe(self, stripe: int) -> pa.Table:
         """Return the tracks of a stripe with their sources, their signatures, and their ``number`` in the dataset."""
-        # Only the search for replays needs the tracks' start times and samples.
-        columns = [*SOURCE_COLUMNS, *_SIGNATURE_COLUMNS, *("start_s", "samples") * self.replays]
+        # Only the search for replays needs the tracks' start times.
+        columns = [*SOURCE_COLUMNS, *_SIGNATURE_COLUMNS, *["start_s"] * self.replays]
         tracks = read_tracks(self.catalogue, columns, self.blocks[stripe])
         return tracks.append_column("number", [self.starts[stripe] + np.arange(len(tracks))])
 
     def _find_stripes(self, track_numbers: Ints) -> Ints:
         """Return the stripe of each track number."""
         return self.starts.searchsorted(track_numbers, "right") - 1
+
+
+def _iter_later_near_pairs(codes: _Codes, keys: _Codes, hosts: Ints, guests: Ints) -> Iterator[Ints]:
+    """Yield batches ``[2, n]`` of the indices of a host look and of a guest look that meets it and has a larger key.
+
+    Args:
+        keys: The sorted keys of all looks.
+        hosts: The indices of the looks that may be hosts.
+        guests: The ascending indices of those that may be guests.
+    """
+    looks = np.concatenate([hosts, guests])
+    first_guests = len(hosts) + keys[guests].searchsorted(keys[hosts], "right")
+    return (looks[pairs] for pairs in iter_near_pairs(codes[looks], np.arange(len(hosts)), first_guests))
 
 
 def _batch_tables(tables: Iterable[pa.Table], min_rows: int) -> Iterator[list[pa.Table]]:
@@ -186,12 +213,13 @@ def _align_tracks(guests: Sequence[pa.Table], host_tracks: pa.Table, replays: bo
     """
     tracks = pa.concat_tables([*guests, host_tracks])
     is_host = np.arange(len(tracks)) >= len(tracks) - len(host_tracks) if guests else None
-    sources = factorize_sources(tracks)
 
     # With `is_host`, only pairs of a guest and a host are compared. `pairwise` makes each pair's result independent of
     # the other tracks, and thus of the division into stripes.
-    alignments = to_array(find_alignments(join_signatures(tracks), sources, is_host, pairwise=True))
+    alignments = align_useful_pairs(tracks, is_host, pairwise=True)
     if replays:
+        sources = factorize_sources(tracks)
+
         # With guests, search only the sources that have tracks on both sides. The others are covered by the call
         # without guests.
         shared_sources = sources if is_host is None else np.intersect1d(sources[is_host], sources[~is_host])

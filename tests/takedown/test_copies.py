@@ -11,6 +11,7 @@ import pytest
 
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.duplicates.best_copies import choose_best_copies
+from faceloom.duplicates.search import CopySearch
 from faceloom.managing.repack import repack, rewrite
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
@@ -136,6 +137,18 @@ def test_a_test_list_may_name_the_rejected_duplicate(tmp_path, monkeypatch, stri
     root = build(tmp_path / "set", rejected(PROXY), CAMERA, LATER)
     assert sources(root) == ["camera.mp4", "later.mp4"]
     assert sources(root, "NOT with_copies(source_key = 'proxy.mp4')") == ["later.mp4"]
+
+
+@pytest.mark.parametrize("stripe", [1, 10**6])
+def test_a_build_compares_rejected_footage_only_with_kept_footage(tmp_path, monkeypatch, stripe):
+    """Otherwise an intro that thousands of videos share would take quadratic time."""
+    monkeypatch.setattr("faceloom.duplicates.search._SAMPLES_PER_STRIPE", stripe)
+    monkeypatch.setattr("faceloom.duplicates.search._BYTES_PER_SAMPLE", 1)
+    monkeypatch.setattr("faceloom.duplicates.search.map_tasks", map_here := lambda work, jobs, _: [*map(work, jobs)])
+    monkeypatch.setattr("faceloom.duplicates.stripes.map_tasks", map_here)
+    before, after = (rejected(video(name, px=100)) for name in ("before.mp4", "after.mp4"))
+    root = build(tmp_path / "set", before, CAMERA, after, rejected(OTHER), rejected(video("again.mp4", of=STRANGER)))
+    assert CopySearch(root, DatasetRecord.load(root)).find().alignments[:, :2].tolist() == [[0, 1], [1, 2]]
 
 
 def test_duplicates_that_are_all_kept_are_still_known(tmp_path):
