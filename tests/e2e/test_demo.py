@@ -32,7 +32,9 @@ from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.decisions.verdicts import read_verdicts
+from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, decode_field, layer_fields
+from faceloom.shards.verify import verify
 from faceloom.shards.video import decode_video
 from faceloom.weights.models import model_path
 from tests.audit.page.rule_charts import compare_charts
@@ -300,6 +302,17 @@ def test_a_demo_begins_anew_where_another_one_was_or_one_was_damaged(demo: Path,
     data[5000] ^= 1
     tar.write_bytes(data)
     assert not can_resume_demo(*same)
+
+
+def test_a_demo_goes_on_with_a_dataset_whose_encoding_was_interrupted(demo: Path, tmp_path: Path) -> None:
+    dataset = shutil.copytree(demo / "dataset", tmp_path / "dataset", ignore=shutil.ignore_patterns("*.latents.*"))
+    shutil.rmtree(dataset / "layers/latents")
+    file = dataset / "layers/latents.json"
+    record = LayerRecord.from_bytes(file.read_bytes(), file, "")
+    record.model_copy(update={"complete": False, "ledger": (), "shards": ()}).write(file)
+    assert verify(dataset)
+    settings = [*DEMO_BUILD_OVERRIDES, *CHEAP_DEMO, "face.encoder=patches"]
+    assert can_resume_demo(demo / "manifest.parquet", dataset, "cpu", settings, [])
 
 
 def test_there_is_a_contact_sheet_of_every_kept_clip_and_no_other(
