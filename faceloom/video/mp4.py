@@ -101,6 +101,16 @@ def as_frame(pixels: np.ndarray | av.VideoFrame) -> av.VideoFrame:
     return av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")
 
 
+def _to_annex_b(data: bytes) -> bytes:
+    """Replace the length before each H.264 unit of an MP4 packet with a start code, as x264 writes it."""
+    converted = bytearray(data)
+    position = 0
+    while position < len(data):
+        converted[position : position + 4] = b"\0\0\0\1"
+        position += 4 + int.from_bytes(data[position : position + 4])
+    return bytes(converted)
+
+
 class Mp4Writer:
     """A writer of MP4 files, for use in a ``with`` statement.
 
@@ -182,8 +192,22 @@ class Mp4Writer:
         frame.pts = self._frames
         frame.time_base = 1 / self._rate
         self._container.mux(self.video.encode(frame))
-        self._frames += 1
-        self._encode_sound(until=int(self._frames / self._rate * self._sound_rate))
+        self._finish_frame()
+
+    def add_packet(self, packet: "av.Packet[av.VideoStream]") -> None:
+        """Copy the next frame, and encode the audio up to its end. Use this for all frames, or for none.
+
+        The packet must come from a file that was written with the same settings, because the encoder writes the header.
+        """
+        if not self._frames:
+            source = packet.stream.codec_context
+            self.video.codec_context.height, self.video.codec_context.width = source.height, source.width
+        copy: av.Packet[av.VideoStream] = av.Packet(_to_annex_b(bytes(packet)))
+        copy.stream = self.video
+        for name in ("time_base", "pts", "dts", "duration", "is_keyframe"):
+            setattr(copy, name, getattr(packet, name))
+        self._container.mux(copy)
+        self._finish_frame()
 
     def __enter__(self) -> "Mp4Writer":
         return self
@@ -197,6 +221,11 @@ class Mp4Writer:
                 self._encode_sound(until=None)
         finally:
             self._container.close()
+
+    def _finish_frame(self) -> None:
+        """Count a frame, and encode the audio up to its end."""
+        self._frames += 1
+        self._encode_sound(until=int(self._frames / self._rate * self._sound_rate))
 
     def _encode_sound(self, until: int | None) -> None:
         """Encode whole AAC blocks until the sample index ``until`` is reached. If it is None, encode the rest and flush."""

@@ -43,6 +43,23 @@ def encode_sample(
     return buffer.getvalue()
 
 
+def replace_sample_audio(video: bytes, fps: float, sound: np.ndarray | None, config: SampleVideoConfig) -> bytes:
+    """Give a result of :func:`encode_sample` other audio, without encoding its frames again.
+
+    With the same frame rate and settings, the bytes are those that encoding the frames with this audio would give.
+    """
+    buffer = io.BytesIO()
+    blocks = iter(() if sound is None else (sound,))
+    with (
+        av.open(io.BytesIO(video), "r", format="mp4") as source,
+        Mp4Writer(buffer, fps, blocks, **config.writer_options) as writer,
+    ):
+        for packet in source.demux(source.streams.video[0]):
+            if packet.size:
+                writer.add_packet(packet)
+    return buffer.getvalue()
+
+
 def read_sound(
     path: str,
     start_s: float,

@@ -14,7 +14,7 @@ from pydantic import ValidationError
 from faceloom.shards.video import decode_video
 from faceloom.video.config import SampleVideoConfig
 from faceloom.video.probe import probe
-from faceloom.video.sample_video import encode_sample, read_sound
+from faceloom.video.sample_video import encode_sample, read_sound, replace_sample_audio
 from tests.videos import SOUND_RATE, clicks, first_click_s, number_of, numbered, write
 
 CONFIG = SampleVideoConfig(preset="veryfast")
@@ -225,3 +225,15 @@ def test_any_even_size_and_length_round_trips(height: int, width: int, count: in
     decoded = decode_video(encode_sample(frames, 12, None, CONFIG))
     assert decoded.shape == frames.shape
     assert np.abs(decoded.astype(int) - 99).max() <= 2
+
+
+@pytest.mark.parametrize(
+    "config", [SampleVideoConfig(), SampleVideoConfig(preset="ultrafast", crf=12, quick=True, constant_qp=True)]
+)
+@pytest.mark.parametrize("fps", [12.0, 12.5, 30_000 / 2002])
+def test_replacing_the_audio_gives_the_bytes_of_encoding_again(config, fps):
+    frames = [numbered(number, 48, 64) for number in range(20)]
+    mono, stereo = (np.random.default_rng(0).normal(0, 0.1, (rows, 30_000)).astype(np.float32) for rows in (1, 2))
+    for old, new in (mono, stereo), (None, mono), (stereo, None):
+        video = encode_sample(frames, fps, old, config)
+        assert replace_sample_audio(video, fps, new, config) == encode_sample(frames, fps, new, config)
