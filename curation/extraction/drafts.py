@@ -39,7 +39,7 @@ from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.audio.voice_reader import read_voice_audio
 from faceloom.video.frame_reader import FrameReader
 from faceloom.video.probe import Probe
-from faceloom.video.sample_video import encode_sample
+from faceloom.video.sample_video import encode_sample, replace_sample_audio
 
 if TYPE_CHECKING:
     from faceloom.landmarks.smirk.encoder import SmirkEncoder
@@ -185,22 +185,39 @@ def make_draft(
         frames: The 49 cropped frames.
         record: Their landmarks.
     """
-    num_valid = best.stop - best.start
-    audio_delay_ms = get_audio_delay_ms(best, config)
-    audio_status = "none"
-    waveform = None
-    if probed.has_audio:
-        try:
-            start_s = float(sampling.times_s[best.start]) - audio_delay_ms / 1000
-            duration_s = num_valid / sampling.fps
-            waveform = read_voice_audio(probed, best.voice_source, start_s, duration_s)
-            if waveform is not None and peak_amplitude(waveform) <= SILENCE_AMPLITUDE:
-                waveform = None
-            audio_status = "none" if waveform is None else "kept"
-        except av.FFmpegError, ValueError:  # PyAV raises ValueError for a channel layout that it does not know.
-            audio_status = "unreadable"
+    waveform, audio_status = _read_sample_audio(best, probed, sampling, config)
     video = encode_sample(frames, sampling.fps, waveform, config.sample_video)
     return _assemble_draft(clip, probed, sampling, best, shown, video, audio_status, record, config)
+
+
+def shift_draft_audio(
+    draft: Draft, window: Candidate, probed: Probe, sampling: Sampling, config: CurationConfig
+) -> Draft:
+    """Correct the lip sync of a draft that was extracted with unshifted audio. No frame is decoded or encoded."""
+    waveform, audio_status = _read_sample_audio(_trim_to_sample(window), probed, sampling, config)
+    video = replace_sample_audio(draft.fields["video.mp4"], sampling.fps, waveform, config.sample_video)
+    meta = draft.meta | _make_audio_meta(window, audio_status, config)
+    return replace(draft, fields=draft.fields | {"video.mp4": video}, meta=meta)
+
+
+def _read_sample_audio(
+    window: Candidate, probed: Probe, sampling: Sampling, config: CurationConfig
+) -> tuple[np.ndarray | None, str]:
+    """Return the audio of a window after any shift, or None if it is silent or unreadable, and its status."""
+    if not probed.has_audio:
+        return None, "none"
+    start_s = float(sampling.times_s[window.start]) - get_audio_delay_ms(window, config) / 1000
+    try:
+        waveform = read_voice_audio(probed, window.voice_source, start_s, (window.stop - window.start) / sampling.fps)
+    except av.FFmpegError, ValueError:  # PyAV raises ValueError for a channel layout that it does not know.
+        return None, "unreadable"
+    return (None, "none") if waveform is None or peak_amplitude(waveform) <= SILENCE_AMPLITUDE else (waveform, "kept")
+
+
+def _make_audio_meta(window: Candidate, audio_status: str, config: CurationConfig) -> dict[str, Any]:
+    """Return the metadata that says what became of the audio, and by how much it was shifted to match the lips."""
+    delay_ms = get_audio_delay_ms(window, config) if audio_status == "kept" else 0
+    return {"audio": audio_status} | ({"audio_moved_ms": round(delay_ms)} if delay_ms else {})
 
 
 def _assemble_draft(
@@ -222,7 +239,6 @@ def _assemble_draft(
         record: The landmarks of the 49 frames.
     """
     num_valid = window.stop - window.start
-    audio_delay_ms = get_audio_delay_ms(window, config)
     crop = _sample_crop(window)
     fields = {
         "video.mp4": video,
@@ -255,7 +271,7 @@ def _assemble_draft(
         "landmark_backend": config.landmarks.backend,
         **POSE_TAGS,
         LIPS_KEY: config.weights.lips,
-        "audio": audio_status,
+        **_make_audio_meta(window, audio_status, config),
         **window.voice_source.to_meta(),
     }
 
@@ -265,9 +281,6 @@ def _assemble_draft(
     if window.voice_source.from_file and probed.audio_file is not None:
         meta["audio_file_bytes"] = Path(probed.audio_file.path).stat().st_size
 
-    # The audio was shifted by this much to bring it into sync with the lips.
-    if audio_delay_ms and audio_status == "kept":
-        meta["audio_moved_ms"] = round(audio_delay_ms)
     if window.longer is not None:
         # Record the longer window's first and last time and its crop, and whether somebody else is heard in it.
         longer_crop = _sample_crop(window.longer)

@@ -37,6 +37,7 @@ class Company(PackagedMeasure):
     models = (DINO_FILE,)
     displayed_meanings = {"share": "fraction of the crop that shows people in the background"}
     displayed_reasons = {"people_behind": "people in the background cover {} of the crop"}
+    window_inputs = ("others", "crop")
     is_costly = True
     is_benchmarked = True
     has_optional_limits = False

@@ -15,6 +15,8 @@ from faceloom.curation.analysis.shot_analysis import ShotAnalysis
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import FACE_TRACK_EMBEDDINGS_TABLE, SEGMENTS
 from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.analysis.tracked_face import TrackedFace
+from faceloom.curation.audio.recording_sync import SyncDecision
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.extraction.drafts import Draft, Export
@@ -30,10 +32,11 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.crop_probe import CropProber
 from faceloom.curation.selection.every_second import TiledFaceTrack, select_every_second, tile_shot
 from faceloom.curation.selection.hopeless import predict_rule_failures
-from faceloom.curation.selection.measures import create_measure_factory
+from faceloom.curation.selection.measures import StoredMeasure, create_measure_factory
 from faceloom.curation.selection.photos import select_photo
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.curation.selection.sync import VideoSync, needs_video_sync
+from faceloom.curation.selection.tiles import tile_face_track
 from faceloom.curation.selection.trims import ReviewerTrimApplier
 from faceloom.curation.selection.voice_sources import StoredVoiceSearch
 from faceloom.curation.selection.window_judge import WindowJudge, WindowMeasure
@@ -140,7 +143,7 @@ class VideoPipeline:
         # too short to tell its lip sync, so a video with audio has all its faces tracked first.
         shots: Iterable[tuple[SegmentAnalyser, ShotAnalysis]] = self._analyse_shots(segments)
         if any(needs_video_sync(segment.probed, self._config) for segment in segments):
-            shots = list(shots)
+            shots = list(self._rehearse_shots(shots, has_one_segment=len(segments) == 1))
             with self._clock.step("sound"):
                 self._sync.decide(track for _, shot in shots for track in shot.face_tracks)
 
@@ -172,6 +175,34 @@ class VideoPipeline:
                 # 4. Their landmarks.
                 yield analyser, analyser.track_landmarks(people)
             self.decoder = FrameReader.decoder
+
+    def _rehearse_shots(
+        self, shots: Iterable[tuple[SegmentAnalyser, ShotAnalysis]], *, has_one_segment: bool
+    ) -> Iterator[tuple[SegmentAnalyser, ShotAnalysis]]:
+        """Pass the shots on, after doing the work on the pixels of those whose frames may leave the cache.
+
+        This *rehearsal* selects the shot's windows without listening to the audio, and extracts them. The real
+        selection, after the lip sync is decided, then finds the measures' results and the drafts, and decodes nothing.
+        A rehearsal changes no result. It is skipped where it may be wasted: if the audio can change the windows, and for
+        an export, whose early clips cannot be shifted.
+        """
+        measures = [measure for measure in self._measures() if isinstance(measure, StoredMeasure)]
+        can_audio_change_windows = any(measure.reads_audio and measure.affects_windows for measure in measures)
+        is_promising = self._store.source is not None and self._export is None and not can_audio_change_windows
+        image_measures = [measure for measure in measures if not measure.reads_audio]
+
+        for analyser, shot in shots:
+            reader = analyser.footage.reader
+            is_safe = has_one_segment and reader.has_cached(analyser.footage.segment.sampling.indices)
+            for face_track in shot.face_tracks if is_promising and not is_safe else ():
+                tracked_face = None if face_track.rejection else face_track.followed
+                if tracked_face and reader.has_cached(face_track.sampling.indices[:1]):
+                    # Work on copies, because a tracked face remembers crops and overlays, and a shot its other people.
+                    others = replace(shot).list_others(face_track)
+                    judge = self._create_face_judge(face_track, replace(tracked_face), others, image_measures)
+                    with self._store.hold_back(), self._clock.step("motion"):
+                        tile_face_track(judge, brief=True)
+            yield analyser, shot
 
     def extract(self, chosen: ChosenWindow, clock: StepClock) -> Draft:
         """Crop and encode one window of :attr:`selection`, and return its draft. The time is recorded in ``clock``."""
@@ -280,20 +311,32 @@ class VideoPipeline:
             all_statistics: Run every measure, even after a rule has failed.
         """
         assert face_track.followed is not None
+        assert self._sync is not None
+        sync = self._sync.find_decision(face_track)
+        return self._create_face_judge(face_track, face_track.followed, others, self._measures(), sync, all_statistics)
+
+    def _create_face_judge(
+        self,
+        face_track: AnalysedFaceTrack,
+        tracked_face: TrackedFace,
+        others: Iterable[Shot],
+        measures: Sequence[WindowMeasure],
+        sync: SyncDecision | None = None,
+        all_statistics: bool = False,
+    ) -> WindowJudge:
+        """Create a judge as :meth:`_create_judge` does, for a given copy of the track's face, measures and lip sync."""
         assert self._readers.current is not None
         assert self._extractor is not None
-        assert self._sync is not None
         reader = self._readers.current.reader
-        measures = self._measures()
         extract_early = partial(self._extractor.extract_early, face_track)
         # The prober looks for overlays in the final crop, and may move the crop. It must not move a reviewer's crop,
         # which is judged with `all_statistics`.
         prober = None
-        if needs_overlay_probe(self._config) and face_track.followed.overlays is not None and not all_statistics:
+        if needs_overlay_probe(self._config) and tracked_face.overlays is not None and not all_statistics:
             overlay_model = None if self._tools is None else self._tools.probe
-            prober = CropProber(face_track.followed, reader, self._store, overlay_model, self._config)
+            prober = CropProber(tracked_face, reader, self._store, overlay_model, self._config)
         return WindowJudge(
-            face_track.followed,
+            tracked_face,
             face_track.segment.probed,
             reader,
             face_track.statistics,
@@ -303,7 +346,7 @@ class VideoPipeline:
             all_statistics=all_statistics,
             others=others,
             resolve_voice_source=self._voices.resolve,
-            sync=self._sync.find_decision(face_track),
+            sync=sync,
             on_taken=extract_early,
             prober=prober,
         )

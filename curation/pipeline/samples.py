@@ -12,17 +12,19 @@ import numpy as np
 
 from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.audio.roles import describe_other_voice
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.extraction.drafts import Draft, Export, extract_draft, video_inputs
+from faceloom.curation.extraction.drafts import Draft, Export, extract_draft, shift_draft_audio, video_inputs
 from faceloom.curation.extraction.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.readers import VideoReaders
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.sync import get_audio_delay_ms
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.format.ledger_columns import TRIM_COLUMN
-from faceloom.shards.schema import EYES_OPEN_KEY, TOKENS_FROM_KEY
+from faceloom.shards.schema import EYES_OPEN_KEY, FRAMES, TOKENS_FROM_KEY
 
 _MAX_EARLY_DRAFTS = 32
 """The number of drafts that may be held in memory before the selection is final. Each takes a few MB."""
@@ -60,14 +62,14 @@ class SampleExtractor:
         self._videos = videos
         self._reviewer_trims = reviewer_trims
         self._export = export
-        self._early_drafts: dict[tuple[AnalysedFaceTrack, int, int], Draft] = {}
-        """Drafts that were extracted during selection, keyed by face track, start frame and stop frame."""
+        self._early_drafts: dict[tuple[AnalysedFaceTrack, str], tuple[Draft, float]] = {}
+        """The drafts that were extracted during selection, each with the delay of its audio, by :meth:`_get_draft_key`."""
         self._first_samples: dict[tuple[AnalysedFaceTrack, int, bool], ChosenWindow] = {}
         """The first sample that was extracted, keyed by face track, shot number and whether the eyes are open."""
 
     def extract(self, chosen: ChosenWindow, selection: WindowSelection, clock: StepClock) -> Draft:
         """Crop and encode one window of ``selection``, and return its draft. The time is recorded in ``clock``."""
-        draft = self._pop_early_draft(chosen)
+        draft = self._pop_early_draft(chosen, clock)
         if draft is None:
             self._plan_decoding(chosen, selection)
             draft = self._make_draft(chosen.clip, chosen.face_track, chosen.window, clock, self._videos)
@@ -116,6 +118,8 @@ class SampleExtractor:
         if not reader.has_cached(_get_source_frames(face_track, window)[:1]):
             return
         window = replace(window, statistics={**face_track.statistics, **window.statistics})
+        if (draft_key := self._get_draft_key(face_track, window)) in self._early_drafts:
+            return
 
         # If an earlier build has this sample's video, `extract` reuses it, and an early draft would save nothing.
         if self._videos is None or not self._videos.has(self._get_video_key(face_track, window)):
@@ -124,7 +128,7 @@ class SampleExtractor:
             # window.
             with suppress(Exception):
                 draft = self._make_draft(self._clip, face_track, window, self._clock, None)
-                self._early_drafts[face_track, window.start, window.stop] = draft
+                self._early_drafts[draft_key] = draft, get_audio_delay_ms(window, self._config)
 
     def _find_token_source(self, chosen: ChosenWindow, draft: Draft) -> ChosenWindow:
         """Return the sample whose face tokens ``chosen`` should use, which may be ``chosen`` itself.
@@ -167,17 +171,23 @@ class SampleExtractor:
         )
         return draft if self._export is None else self._export(draft, probed, reader, clock)
 
-    def _pop_early_draft(self, chosen: ChosenWindow) -> Draft | None:
+    def _pop_early_draft(self, chosen: ChosenWindow, clock: StepClock) -> Draft | None:
         """Remove and return the draft that :meth:`extract_early` made for ``chosen``, or return None if there is none."""
         clip = chosen.clip
         face_track = chosen.face_track
         window = chosen.window
-        # A reviewer's trim may have a different crop, so it never uses an early draft.
+        # A reviewer's trim may have other landmarks, so it never uses an early draft.
         if (
             TRIM_COLUMN in window.texts
-            or (draft := self._early_drafts.pop((face_track, window.start, window.stop), None)) is None
+            or (early := self._early_drafts.pop(self._get_draft_key(face_track, window), None)) is None
         ):
             return None
+        # A rehearsal extracts its windows before the lip sync is decided.
+        draft, delay_ms = early
+        if delay_ms != get_audio_delay_ms(window, self._config):
+            with clock.step("encode"):
+                draft = shift_draft_audio(draft, window, face_track.segment.probed, face_track.sampling, self._config)
+
         # The sample's final ids were not yet known when the draft was extracted.
         draft.meta.update(clip_id=clip.clip_id, person_id=clip.person_id)
         if clip.may_show is not None:
@@ -186,6 +196,12 @@ class SampleExtractor:
             video = draft.fields["video.mp4"]
             self._videos.record_video(self._get_video_key(face_track, window), clip.clip_id, video, draft.meta["audio"])
         return draft
+
+    def _get_draft_key(self, face_track: AnalysedFaceTrack, window: Candidate) -> tuple[AnalysedFaceTrack, str]:
+        """Return everything that determines the draft of ``window``, apart from the delay of its audio."""
+        fields = vars(window) | dict.fromkeys(("record", "statistics", "texts", "text_boxes"))
+        other_voice = describe_other_voice(window.statistics) if window.stop - window.start > FRAMES else None
+        return face_track, repr([fields, other_voice])
 
     def _get_video_key(self, face_track: AnalysedFaceTrack, window: Candidate) -> dict[str, object]:
         """Return everything that determines the encoded video of ``window``. It is the key for reusing that video."""

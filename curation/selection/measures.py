@@ -19,6 +19,7 @@ from faceloom.config import leaves, values
 from faceloom.curation.analysis.migrations import adopt_former_measure_result
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed
 from faceloom.curation.analysis.store.keys import hash_shot
+from faceloom.curation.audio.stored_turns import StoredTurns
 from faceloom.curation.audio.transcriber import TranscriptionTools
 from faceloom.curation.audio.transcript import TimedWord
 from faceloom.curation.audio.whisper import WhisperResult
@@ -30,6 +31,7 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.stored_settings import store_measure_settings
 from faceloom.landmarks.topology import BELOW_NOSE_TIP
 from faceloom.record_types import Row
+from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.weights.own import WeightsConfig, list_measure_weights
 
 NOSE_LANDMARK = BELOW_NOSE_TIP
@@ -181,6 +183,16 @@ class StoredMeasure:
         """Whether the measure declares limits, and so could reject a window."""
         return self.kind.has_limits
 
+    @property
+    def reads_audio(self) -> bool:
+        """Whether the results may depend on the audio, as those of a user's measure always may."""
+        return "voice" in (self.kind.packaged_class or PackagedMeasure).window_inputs
+
+    @property
+    def affects_windows(self) -> bool:
+        """Whether the measure can reject a window, or move it to a pause between words."""
+        return self.kind.decides or self._is_transcript
+
     def __call__(self, window: SourceWindow) -> dict[str, float]:
         """Return the measure's statistics of a window by column name, and also record its results on ``window``."""
         # Only Whisper's output is cached for a transcript, because extracting one window's words from it is cheap.
@@ -294,7 +306,13 @@ class StoredMeasure:
         same_face = (
             result for result in overlapping if np.abs(np.subtract(result.nose, nose)).max() <= MAX_NOSE_DISTANCE
         )
-        return max(same_face, key=overlap_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
+        result = max(same_face, key=overlap_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
+        if TURNS_COLUMN not in result.texts or not self.kind.packaged_class:
+            return result
+
+        # The times of turns count from the start of their window.
+        turns = StoredTurns.from_json(result.texts[TURNS_COLUMN]).delay(result.t0_s - t0_s)
+        return replace(result, texts={**result.texts, TURNS_COLUMN: turns.to_json()})
 
 
 def create_measure_factory(

@@ -12,6 +12,7 @@ reuses them, and are served as they are to a reader without the footage.
 import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, is_dataclass
 from typing import Any
 
@@ -100,6 +101,8 @@ class AnalysisStore:
         }
         self._recorded_rows: dict[str, dict[str, pa.Table]] = {}
         """The rows to save with this build, by table name and key."""
+        self._spare_rows: dict[str, dict[str, pa.Table]] = {}
+        """Further rows that :meth:`get` may serve. See :meth:`hold_back`."""
         self._decoded_earlier: dict[str, list[Any]] = {}
         self._adopted: dict[str, list[Any]] = {}
 
@@ -123,18 +126,31 @@ class AnalysisStore:
         if self.source is None:
             return self.record_result(table, inputs, compute())
         key = self._compute_key(table, inputs, self.is_compact)
-        row = self._recorded_rows.get(table.name, {}).get(key)
-        if row is None:
+        row = self._recorded_rows.get(table.name, {}).get(key, self._spare_rows.get(table.name, {}).get(key))
+        is_first_request = row is None
+        if is_first_request:
             row = self._find_earlier(table, inputs, key)
         if row is not None and usable(result := table.decode(_read_row(row))):
             # Count a result as reused only at its first request, and not at all if this build computed it.
-            self.num_reused += key not in self._recorded_rows.setdefault(table.name, {})
-            self._recorded_rows[table.name][key] = row
+            self.num_reused += is_first_request
+            self._recorded_rows.setdefault(table.name, {})[key] = row
             return result
         if not self.footage:
             raise NotAnalysed(table.name)
         self.num_computed += 1
         return self.record_result(table, inputs, compute())
+
+    @contextmanager
+    def hold_back(self) -> Iterator[None]:
+        """Cache the results of the block, but save only those that are requested again after it.
+
+        Work that is done in advance then leaves no trace in the saved tables.
+        """
+        self._recorded_rows, self._spare_rows = self._spare_rows, self._recorded_rows
+        try:
+            yield
+        finally:
+            self._recorded_rows, self._spare_rows = self._spare_rows, self._recorded_rows
 
     def record_result[T](self, table: AnalysisTable[T], inputs: object, result: T) -> T:
         """Record a result for saving, and return it as it is stored, which may be rounded.
@@ -193,6 +209,7 @@ class AnalysisStore:
         self._earlier = {}
         self._earlier_row_indices = {}
         self._recorded_rows = {}
+        self._spare_rows = {}
         self._decoded_earlier = {}
         self._adopted = {}
         self.num_reused = self.num_computed = 0

@@ -1,5 +1,6 @@
 """A selection from a stored analysis against one from the footage, on two men side by side, one of whom speaks."""
 
+import json
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -322,6 +323,19 @@ def test_a_window_that_no_measure_saw_is_judged_by_the_one_that_it_overlaps(clip
     now = settings("window.frames=48", "window.min_frames=48", f"measures.width.least={least}")
     (chosen,) = from_store_alone(clip, tools, now, earlier).chosen
     assert (chosen.face_track.number, chosen.guessed_measures) == (wide.face_track.number, {"hands", "width"})
+
+
+def test_guessed_turns_keep_their_time_in_the_source(clip, tools, first, earlier):
+    def list_changes_s(chosen):
+        start_s = chosen.face_track.frame_time_s(chosen.window.start)
+        return [start_s + turn[0] for turn in json.loads(chosen.window.texts["turns"])]
+
+    known = {each.face_track.number: each for each in first.selection.chosen}
+    shorter = from_store_alone(clip, tools, settings("window.frames=24", "window.min_frames=24"), earlier).chosen
+    later = [each for each in shorter if each.window.start > known[each.face_track.number].window.start]
+    assert later
+    for each in later:
+        assert list_changes_s(each) == pytest.approx(list_changes_s(known[each.face_track.number]), abs=0.002)
 
 
 def test_whisper_hears_a_shot_once_for_windows_of_any_length(clip, tools, earlier, tmp_path):

@@ -5,6 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis import interlacing
 from faceloom.curation.analysis.faceless_spans import FacelessSpanFinder
 from faceloom.curation.analysis.store.cache import AnalysisStore
@@ -20,6 +21,8 @@ from faceloom.video.frame_times import sample_indices
 from faceloom.video.probe import probe
 from tests import videos
 from tests.combs import find_segments, pair_fields, weave
+from tests.e2e.command import SMALL_FACES
+from tests.e2e.speaking_man import FPS, speech
 from tests.lean import load_lean
 
 SETTINGS = [
@@ -74,6 +77,26 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
     assert len(drafts) == 3
     assert results[0] == results[1] == results[2]
     assert drafts[2] == export(drafts[2], probed, FrameReader(probed), None)
+
+
+def test_the_lip_sync_costs_no_further_pass_and_the_cache_changes_no_result(task_file, tmp_path, decoded):
+    frames, voice = speech(late_s=0.25)
+    hiss = np.random.default_rng(0).normal(0, 0.003, voice.shape).astype(np.float32)
+    gap, pause = np.zeros_like(frames[:3]), hiss[:, : 3 * videos.SOUND_RATE // FPS]
+    frames, sound = [*frames, *gap, *frames, *gap, *frames], np.hstack([hiss, pause, voice, pause, voice])
+    path = videos.write(tmp_path / "a.mp4", frames, rate=FPS, codec="mpeg4", options={"qmax": "2"}, sound=sound)
+    clip, results = Clip("set", "a", str(path)), []
+    settings = [*SMALL_FACES, "measures={}", "measures.picture={}", "overlays.find=false", "window.most=8"]
+    for mib in 64, 4:  # for all frames, and for one shot
+        config = BuildRecipe(config="demo", overrides=[*settings, f"run.face.kept_mib={mib}"]).make_config()
+        tools, probed = FaceTools.load(task_file, config), probe(clip.path, salvage=True)
+        pipeline = VideoPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"))
+        decoded.clear()
+        drafts = [pipeline.extract(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
+        results.append((drafts, {name: str(rows.to_pylist()) for name, rows in pipeline.get_analysis_tables().items()}))
+    assert len(frames) < len(decoded) <= 2 * len(frames)
+    assert [draft.meta["audio_moved_ms"] < -200 for draft in drafts] == [True] * 3
+    assert results[0] == results[1]
 
 
 def test_frames_are_decoded_once_even_if_no_filter_needs_them_all(man, task_file, tmp_path, decoded, monkeypatch):
