@@ -39,6 +39,9 @@ _MIN_CLEANER_DB = 1.0
 """A less likely candidate must be this much cleaner to win. Opus at 16 kbit/s alone made eight talks up to 0.5 dB cleaner."""
 _MIN_LAG_MS = 30
 """A smaller lag may come from echo or from the distance between two microphones, and is left alone."""
+_MAX_TIMECODE_KURTOSIS = 1.4
+"""A square wave has the kurtosis 1, or a little more without its overtones. A pure tone has 1.5, and noise 3."""
+_BLOCK_SAMPLES = 1024
 
 
 @dataclass(frozen=True)
@@ -61,7 +64,7 @@ class VoiceChoice:
     """The audio of a video.
 
     Attributes:
-        default: The winner, or the likeliest audible track if the video has no speech.
+        default: The winner, or the likeliest audible candidate other than timecode if the video has no speech.
         options: The winner, followed by the candidates for shots in which it lacks the voice.
     """
 
@@ -104,8 +107,8 @@ def choose_voice(probed: Probe, finder: SpeechFinder) -> VoiceChoice:
     candidates.sort(key=lambda candidate: peak_amplitude(candidate.audio) <= SILENCE_AMPLITUDE)
     with_speech = [candidate for candidate in candidates if candidate.activity.speech_s]
     if not with_speech:
-        default = VoiceSource(from_file=bool(candidates) and candidates[0].source.from_file)
-        return VoiceChoice(default, [VoiceOption(candidate.source) for candidate in candidates])
+        options = [VoiceOption(candidate.source) for candidate in candidates]
+        return VoiceChoice(_choose_without_speech(candidates), options)
 
     # A file that the user has asked for is neither compared with the video's own audio, nor aligned with it.
     in_file = [candidate for candidate in with_speech if candidate.source.from_file]
@@ -146,6 +149,22 @@ def find_first_voice(activities: Sequence[ChannelActivity], min_relative_speech:
     return next(index for index, level_db in levels_db.items() if level_db >= max(levels_db.values()) - _BLEED_DB)
 
 
+def _choose_without_speech(candidates: Sequence[_Candidate]) -> VoiceSource:
+    """Return the first candidate that is not timecode. If all are ordinary tracks, the file is read unchanged."""
+    recordings = [candidate.source for candidate in candidates if not _is_timecode(candidate.audio)]
+    source = [*recordings, *(candidate.source for candidate in candidates), VoiceSource()][0]
+    is_ordinary = len(recordings) == len(candidates) and not (source.inputs or source.channel)
+    return VoiceSource(from_file=source.from_file) if is_ordinary else source
+
+
+def _is_timecode(audio: np.ndarray) -> bool:
+    """Return whether mono audio is a square wave for most of the time in which it is audible."""
+    squares = np.square(audio[: len(audio) // _BLOCK_SAMPLES * _BLOCK_SAMPLES]).reshape(-1, _BLOCK_SAMPLES)
+    squares = squares[squares.mean(axis=1) > SILENCE_AMPLITUDE**2]
+    kurtosis = np.square(squares).mean(axis=1) / np.square(squares.mean(axis=1))
+    return bool(len(kurtosis) and np.median(kurtosis) < _MAX_TIMECODE_KURTOSIS)
+
+
 def _choose_cleanest(candidates: Sequence[_Candidate]) -> _Candidate:
     """Return the cleanest recording of the video's words. The candidates have speech, and the likeliest comes first."""
     reference = candidates[find_first_voice([candidate.activity for candidate in candidates], _MIN_REFERENCE_SPEECH)]
@@ -183,27 +202,30 @@ def _list_candidates(
     if layout.nb_channels > 2:
         rows = _read_excerpts(probed, replace(track, inputs=tuple(range(layout.nb_channels))))
         activities = ChannelActivity.from_inputs([rows], len(rows), finder)
-        if not _is_surround_mix(dict(zip(list_speaker_names(layout), activities, strict=False))):
+        if not _is_surround_mix(dict(zip(list_speaker_names(layout), activities, strict=False)), rows):
             return [
                 _Candidate(replace(track, inputs=(index,)), rows[index], activity)
                 for index, activity in enumerate(activities)
             ]
     stereo = _read_excerpts(probed, track)
     activity = ChannelActivity.from_audio([stereo], finder)
-    audio = on_channel(stereo, activity.channel).mean(axis=0)
-    return [_Candidate(replace(track, channel=activity.channel), audio, activity)]
+    channel = activity.channel
+    if not activity.speech_s and _is_timecode(stereo[0]) != _is_timecode(stereo[1]):
+        channel = "right" if _is_timecode(stereo[0]) else "left"
+    return [_Candidate(replace(track, channel=channel), on_channel(stereo, channel).mean(axis=0), activity)]
 
 
-def _is_surround_mix(speakers: dict[str, ChannelActivity]) -> bool:
+def _is_surround_mix(speakers: dict[str, ChannelActivity], rows: np.ndarray) -> bool:
     """Return whether a track names its loudspeakers, and has any speech in the centre or on both front channels.
 
-    The names alone prove nothing, because FLAC, AAC and many programs assign them by the number of channels.
+    The names alone prove nothing, because FLAC, AAC and many programs assign them by the number of channels. A
+    track without any speech counts too, unless one of its channels, ``rows``, has timecode.
     """
     if not {"FL", "FR"} <= speakers.keys():
         return False
     with_speech = {name for name, activity in speakers.items() if activity.speech_s}
     is_in_front = {"FL", "FR"} <= with_speech and speakers["FL"].pair_with(speakers["FR"]).channel is None
-    return "FC" in with_speech or is_in_front or not with_speech
+    return "FC" in with_speech or is_in_front or not (with_speech or any(map(_is_timecode, rows)))
 
 
 def _read_excerpts(probed: Probe, source: VoiceSource) -> np.ndarray:

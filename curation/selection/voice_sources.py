@@ -24,7 +24,7 @@ def _decode_voice_source(row: Row) -> VoiceSource:
 
 HEARINGS: AnalysisTable[VoiceSource] = AnalysisTable(
     "hearings",
-    2,
+    3,
     {
         "from_file": pa.bool_(),
         "track": pa.int32(),

@@ -144,6 +144,19 @@ def test_a_shot_without_speech_gets_the_videos_channel_and_no_timecode(tmp_path,
     assert likeness(sounds[1], NOISE) > 0.99
 
 
+@pytest.mark.parametrize(
+    ("tracks", "codec"),
+    [
+        ([channels(4, c0=TIMECODE, c2=MUSIC)], PCM),
+        ([channels(4, c0=MUSIC, c2=TIMECODE)], "flac"),
+        ([channels(2, c0=TIMECODE, c1=0.1 * MUSIC)], PCM),
+        ([[TIMECODE], [MUSIC]], PCM),
+    ],
+)
+def test_a_video_without_speech_gets_no_timecode(tmp_path, tracks, codec):
+    assert likeness(found(probe(write(tmp_path / "a.mkv", *tracks, codec=codec)))[1], MUSIC) > 0.999
+
+
 def test_a_cleaner_dub_is_not_heard_even_where_the_original_is_silent(tmp_path, voice, other):
     original = np.concatenate([voice, voice, NOTHING]) + np.tile(0.01 * NOISE, 3)
     path = write(tmp_path / "a.mkv", [original], [np.tile(other, 3)], frames=GREY * 3)
