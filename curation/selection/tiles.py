@@ -9,14 +9,22 @@ lasts as long as its footage passes the rules (``export.takes``).
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import chain
 
 import numpy as np
 
 from faceloom.curation.analysis.face_tracks import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.audio.roles import MAX_LISTENER_SPEECH_S, SPEAKER_MEASURE
+from faceloom.curation.audio.roles import (
+    LISTENING_COLUMN,
+    MAX_LISTENER_SPEECH_S,
+    OVERLAP_COLUMN,
+    SPEAKER_MEASURE,
+    SPEAKING_COLUMN,
+)
 from faceloom.curation.audio.stored_turns import OTHER_VOICE, OWN_VOICE
 from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, split_at_turns, trim_run
@@ -280,6 +288,14 @@ def _fill_with_takes(
         )
         return [(start + first, start + end) for first, end in spans if end - first >= min_length]
 
+    def check_voices(start: int, stop: int) -> FrameRejection | None:
+        is_own = is_own_voice[start:stop]
+        is_other = is_other_voice[start:stop]
+        masks = {SPEAKING_COLUMN: is_own, LISTENING_COLUMN: is_other & ~is_own, OVERLAP_COLUMN: is_other & is_own}
+        statistics = {column: float(mask.sum() / fps) for column, mask in masks.items()}
+        rule = first_failure(statistics, judge.config)
+        return None if rule is None else FrameRejection(rule, statistics)
+
     def find_long_runs(span: Span, step: int, check: Callable[[Span], FrameRejection | None]) -> Iterator[Span]:
         for start, stop in find_passing_runs(span, min(FRAMES, min_length), step, check, losses):
             if stop - start >= min_length:
@@ -294,7 +310,13 @@ def _fill_with_takes(
             losses[start:stop] = [None] * (stop - start)
 
             # If no turn is long enough for a take, the rules judge the whole run, and so give a reason for losing it.
-            for turn in list_long_turns(start, stop) or [(start, stop)]:
+            turns = list_long_turns(start, stop) or [(start, stop)]
+            edges = [start, *chain(*turns), stop]
+            for first, end in zip(edges[::2], edges[1::2], strict=True):
+                # A short turn is lost to the other voice in it, or else to that which a take around it would have.
+                around = max(start, first - min_length), min(stop, end + min_length)
+                losses[first:end] = [check_voices(first, end) or check_voices(*around)] * (end - first)
+            for turn in turns:
                 yield from _split_into_takes(judge, shot, turn, min_length, tiling, brief)
 
 

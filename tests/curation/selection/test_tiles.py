@@ -204,6 +204,20 @@ def test_takes_end_where_another_voice_begins_but_not_at_a_short_yes(filled):
     assert np.array(takes) / 12 == pytest.approx(np.array([(0, 9.5), (9.5, 16), (17, 24.4)]), abs=0.05)
 
 
+@pytest.mark.parametrize(
+    ("long", "short", "rule"),
+    [
+        ("speaking", "listening", "speaker_listens"),
+        ("listening", "speaking", "speaker_listens"),
+        ("speaking", "overlap", "speaker_overlap"),
+    ],
+)
+def test_a_turn_that_is_too_short_for_a_take_is_lost_to_the_other_voice(filled, long, short, rule):
+    turns = StoredTurns.from_json(json.dumps([[0, 8, long], [8, 9.5, short], [9.5, 20, long]]))
+    assert filled(takes_config("webdataset"), 240, turns=turns) == [(0, 96), (114, 240)]
+    assert [loss and loss.rule.rule for loss in filled.tiling.losses] == [None] * 96 + [rule] * 18 + [None] * 126
+
+
 @pytest.mark.parametrize(("trainer", "options"), [("webdataset", {"other_voices": True}), ("videox-fun", {})])
 def test_takes_ignore_voices_on_request_or_without_audio(filled, trainer, options):
     config = BuildRecipe(trainer, {"frames": "take", **options}).make_config()
