@@ -3,6 +3,7 @@
 import filecmp
 import os
 import re
+import resource
 import shutil
 from fractions import Fraction
 
@@ -13,6 +14,7 @@ import pytest
 from PIL import Image
 
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
+from faceloom.storage.disk_space import find_disk_fault
 from faceloom.storage.storage_errors import TooLarge
 from faceloom.video.audio.voice_reader import list_voice_sources, read_voice_audio
 from faceloom.video.containers import open_footage
@@ -337,3 +339,17 @@ def test_a_joined_playlist_is_shown_as_its_header_says(tmp_path, join):
     joined = join(playlist)
     assert (joined.width, joined.hdr, joined.mirrored) == (joined.height, "hlg", True)
     assert np.array_equal(*(next(FrameReader(each).frames([25])) for each in (joined, probe(str(whole)))))
+
+
+@pytest.mark.parametrize("name", ["talk.m3u8", "{n}.png@10fps"])
+def test_a_scratch_file_that_cannot_be_written_is_a_disk_fault(tmp_path, join, name):
+    write_hls(tmp_path)
+    write_frames(tmp_path)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (500, limits[1]))
+    try:
+        with pytest.raises(OSError, match="File too large") as raised:
+            join(tmp_path / name)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert find_disk_fault(raised.value).filename

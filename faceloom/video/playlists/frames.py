@@ -19,6 +19,7 @@ import av
 from PIL import Image
 
 from faceloom.storage.archives.names import split_member_path
+from faceloom.storage.disk_space import name_disk_fault
 from faceloom.storage.storage_errors import TooLarge
 from faceloom.storage.whole_files import file_names
 from faceloom.video.containers import MAX_PIXELS
@@ -148,7 +149,8 @@ def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_byte
     spooled_frames: list[tuple[int, int, int, _FrameFormat]] = []
     # The container's tags must be written first, but are only known after all frames have been read. So spool the
     # packets to a file, and record the frame index, offset, size and format of each.
-    with (scratch / "frames").open("w+b") as spool:
+    spool_path = scratch / "frames"
+    with name_disk_fault(spool_path, spool_path), spool_path.open("w+b") as spool:
         for frame_index, data in zip(frames, file_contents, strict=True):
             checksum.add(data, f"{frame_index / rate}")
             if packed_frame := pack_frame(data):

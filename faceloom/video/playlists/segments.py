@@ -10,6 +10,7 @@ from fractions import Fraction
 from functools import lru_cache, partial
 from pathlib import Path
 
+from faceloom.storage.disk_space import name_disk_fault
 from faceloom.video.playlists.file_reader import ContentChecksum, Unusable, read_ahead, read_file
 from faceloom.video.playlists.playlists import FileExtent, PlaylistSegment
 from faceloom.video.timeline import TICKS_PER_SECOND
@@ -68,7 +69,8 @@ def copy_segment_runs(
     Raises:
         Unusable: If there are more than :data:`MAX_RUNS` runs, or if a single segment is too large to be read.
     """
-    scratch.mkdir()
+    with name_disk_fault(scratch):
+        scratch.mkdir()
     read = partial(read_extent, folder)
     read_header = lru_cache(1)(read)
     runs: list[SegmentRun] = []
@@ -99,9 +101,10 @@ def copy_segment_runs(
             # The run's file begins with the initialisation section (`EXT-X-MAP`), if there is one. The run's place in
             # the playlist enters the checksum too.
             checksum.add(header := read_header(segment.header), f"{start_s} {segment.period}")
-            run.file.write_bytes(header)
+            with name_disk_fault(run.file):
+                run.file.write_bytes(header)
         run.stop_s = stop_s
-        with run.file.open("ab") as file:
+        with name_disk_fault(run.file), run.file.open("ab") as file:
             run.joints.append(file.tell())
             file.write(memoryview(data)[begin:end])
     return runs
