@@ -55,11 +55,11 @@ def describe_sample_speech(meta: Mapping[str, Any], row: Mapping[str, Any]) -> d
         return dict.fromkeys(SPEECH_KEYS, "")
     audio_start_s = get_audio_start_s(meta)
 
-    # A user's own column or measure may have one of these names, and any content.
-    turns = transcript = None
-    if row.get(TURNS_COLUMN) and meta["audio"] == "kept":
-        with suppress(TypeError, ValueError):
-            turns = StoredTurns.from_json(row[TURNS_COLUMN]).delay(meta["pts_s"][0] - audio_start_s)
+    turns = StoredTurns.from_cell(row.get(TURNS_COLUMN)) if meta["audio"] == "kept" else None
+    turns = turns and turns.delay(meta["pts_s"][0] - audio_start_s)
+
+    # A user's own column or measure may have this name, and any content.
+    transcript = None
     if row.get(WORDS_COLUMN):
         with suppress(ValueError):
             transcript = Transcript.from_json("", row[WORDS_COLUMN])

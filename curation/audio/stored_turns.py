@@ -9,10 +9,13 @@ import json
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
+
+TURNS_MARGIN_S = 0.6
+"""How far the stored turns reach beyond a window on each side, which allows for a shift of the audio."""
 
 
 class TurnState(StrEnum):
@@ -55,6 +58,15 @@ class StoredTurns:
     def from_json(cls, text: str) -> Self:
         """Parse a value of the column ``turns``."""
         return cls(tuple(Turn(start_s, end_s, TurnState(state)) for start_s, end_s, state in json.loads(text)))
+
+    @classmethod
+    def from_cell(cls, cell: Any) -> Self | None:
+        """Parse a table's cell, or return None if it has no turns. A user's own column ``turns`` may have any content."""
+        try:
+            turns = cls.from_json(cell)
+        except TypeError, ValueError:
+            return None
+        return turns if turns.turns else None
 
     def to_json(self) -> str:
         """Return the value for the column ``turns``. Times are rounded to milliseconds."""

@@ -18,6 +18,7 @@ from faceloom.curation.audio.roles import (
     choose_role,
 )
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.stored_turns import TURNS_MARGIN_S
 from faceloom.curation.audio.turns import SpeakerTurns, sum_moments_s
 from faceloom.curation.audio.voices import LipTrack, VoiceStates
 from faceloom.curation.measure.base import Limit
@@ -28,8 +29,6 @@ from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_C
 from faceloom.shards.format.ledger_columns import TURNS_COLUMN
 from faceloom.weights.models import model_path
 
-_TURNS_MARGIN_S = 0.6
-"""How far the stored turns reach beyond a window on each side, which allows for a shift of the audio."""
 _EYE_CORNER_DISTANCE_CM = 8.9
 """The distance between the outer corners of the eyes in the canonical face."""
 
@@ -99,7 +98,7 @@ class Speaker(PackagedMeasure):
             start_s = float(window.shot.times_s[window.start])
             stop_s = start_s + window.length / window.fps
             shot_turns = find_shot_turns(window, self.loaded, self.weight_versions.lip_sync)
-            if turns := shot_turns.list_turns(start_s - _TURNS_MARGIN_S, stop_s + _TURNS_MARGIN_S):
+            if turns := shot_turns.list_turns(start_s - TURNS_MARGIN_S, stop_s + TURNS_MARGIN_S):
                 window.texts[TURNS_COLUMN] = turns.delay(-start_s).to_json()
             return measure_speaker_role(window, self.loaded, self.weight_versions.lip_sync)
         return summarise_voices(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {

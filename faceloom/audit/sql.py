@@ -40,16 +40,19 @@ _TURNS_VIEW = """
     SELECT clip_id, dataset, source_key, person, state,
         round(t0_s + greatest(start_s, 0), 3) AS t0_s, round(least(t0_s + end_s, t1_s), 3) AS t1_s
     FROM (
-        SELECT *, turn[1]::DOUBLE AS start_s, turn[2]::DOUBLE AS end_s, turn[3] AS state
+        SELECT *, TRY_CAST(turn[1] AS DOUBLE) AS start_s, TRY_CAST(turn[2] AS DOUBLE) AS end_s, turn[3] AS state
         FROM (
             SELECT clip_id, dataset, source_key, {person}, t0_s, t1_s,
-                unnest(from_json(turns, '[["VARCHAR"]]')) AS turn
+                unnest(from_json(CASE WHEN json_valid(turns::VARCHAR) THEN turns::VARCHAR END, '[["VARCHAR"]]')) AS turn
             FROM outcomes WHERE outcome = 'kept'
         )
     ) AS sample_turns
     WHERE end_s > 0 AND start_s < sample_turns.t1_s - sample_turns.t0_s - 0.001
 """
-"""The view ``turns``, with a row for each turn of each sample. It omits the margin that is stored around a sample."""
+"""The view ``turns``, with a row for each turn of each sample. It omits the margin that is stored around a sample.
+
+A user's own column ``turns`` may have any type and content, and gives no rows.
+"""
 
 
 @dataclass(frozen=True)

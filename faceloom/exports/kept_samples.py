@@ -102,7 +102,7 @@ class KeptSampleReader:
                     caption,
                     driver,
                     transcripts.get(row["clip_id"]),
-                    turns=StoredTurns.from_json(row[TURNS_COLUMN]) if row.get(TURNS_COLUMN) else None,
+                    turns=StoredTurns.from_cell(row.get(TURNS_COLUMN)),
                     curated_source=source,
                 )
                 clips.append(replace(kept_sample, trim_id=row.get(TRIM_COLUMN)))

@@ -6,12 +6,13 @@ Each text continues the clip's name, or a count of clips.
 
 import re
 
-from faceloom.exports.states import LOST, UNCHOSEN_MESSAGE
+from faceloom.exports.states import LOST, NO_SIDE_MESSAGE, UNCHOSEN_MESSAGE
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX, OTHER_PERSON_REASON, REPLACED_REASON, UNLISTED
 
 _DISPLAY_TEXTS = {
     LOST: "needs a new reference image or voice; run the export again",
     UNCHOSEN_MESSAGE: "is no longer selected by --where, --max-per-person, --max-per-source or --take",
+    NO_SIDE_MESSAGE: "is too similar to held-out footage, or may have a held-out voice",
     OTHER_PERSON_REASON: "shows a person who was not selected with --person",
     REPLACED_REASON: "was replaced when its source video was processed again",
     UNLISTED: "is no longer in the list of input videos",

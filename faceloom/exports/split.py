@@ -32,6 +32,7 @@ from faceloom.splits.held_out_groups import HELD_OUT_SIDE, NO_SIDE, TRAINING_SID
 from faceloom.splits.people_needed import MAX_HELD_OUT_FRACTION
 from faceloom.splits.sample_set import SampleSet
 from faceloom.splits.split import HoldOutSplit, split_people
+from faceloom.splits.voices import exclude_held_out_voices
 
 _SIDE_NAMES = {TRAINING_SIDE: ExportSide.TRAINING, HELD_OUT_SIDE: ExportSide.VALIDATION}
 _SCHEMA = pa.schema({"clip_id": pa.string(), "part": pa.int32(), "side": pa.int8()})
@@ -205,6 +206,8 @@ def split_export(dataset: Path, out: Path, record: ExportRecord, chosen: ChosenC
     elif by is None and (is_usable != is_counted).any() and split(is_counted=is_counted[is_in_split]).by == "people":
         by = "people"
     people = split(is_counted=is_usable[is_in_split], earlier_by=by)
+    if record.target.carries_audio:
+        people = exclude_held_out_voices(table, rows["clip_id"], people)
 
     sides = _with_sides(rows, people.side).filter(is_wanted[is_in_split])
     twin_sides = _with_sides(old_twins, _look_up_sides(new_twins["clip_id"], sides))

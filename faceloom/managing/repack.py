@@ -65,6 +65,7 @@ from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
 from faceloom.splits.earlier_sides import HELD_OUT_SUFFIX
 from faceloom.splits.held_out_groups import HELD_OUT_SIDE, TRAINING_SIDE
 from faceloom.splits.split import split_people
+from faceloom.splits.voices import exclude_held_out_voices
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder
 from faceloom.usable.samples import UsableSamples, find_usable_samples, refuse_unfit_dataset
@@ -207,9 +208,9 @@ def repack(
                 create_derived_dataset(dataset, record, held_out_path)
             )
             origin["hold_out_people"] = hold_out_people
-            split = split_people(
-                dataset, record, stored_layers[0].rows.take(selected_rows), out, hold_out_people, shuffle or 0
-            )
+            split_rows = stored_layers[0].rows.take(selected_rows)
+            split = split_people(dataset, record, split_rows, out, hold_out_people, shuffle or 0)
+            split = exclude_held_out_voices(sample_table, split_rows["clip_id"], split)
             rows_by_path = {
                 out: selected_rows[split.side == TRAINING_SIDE],
                 held_out_path: selected_rows[split.side == HELD_OUT_SIDE],

@@ -106,6 +106,7 @@ class SampleDecoder:
             )
 
         self._root = str(root)
+        self._is_dataset = _QUANTISED_LANDMARKS_FIELD in stored
         self._audio_rate = audio_rate
         self._sources = {field: sources.get(field, field) for field in fields}
         self.fields = tuple(self._sources)
@@ -135,10 +136,11 @@ class SampleDecoder:
         """Compute one requested field from the stored field ``source`` of a sample."""
         value = sample[source]
 
-        # A mask has a character for each frame that is not padding, or none if it is unknown. Only the `meta.json` of an
-        # export has the key `frames`.
+        # A mask has a character for each frame that is not padding, or none if it is unknown. An export's `frames` is
+        # the length of its clip, while in a dataset that key can only be a user's column.
         if field in self.keys and field in MASK_STATES:
-            return np.array([*(value.get(field) or "").ljust(value.get("frames", FRAMES))]) == "1"
+            num_frames = FRAMES if self._is_dataset else value.get("frames", FRAMES)
+            return np.array([*(value.get(field) or "").ljust(num_frames)]) == "1"
 
         # A key of `meta.json`. If a float replaces null, all values are cast to float, so that a batch has one type.
         if field in self.keys:

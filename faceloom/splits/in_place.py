@@ -1,7 +1,8 @@
 """Split a dataset into training and validation samples without copying it.
 
 Each side is described by the list of the samples that its reader skips. The result is the same as that of a repack,
-which copies the two sides into new datasets.
+which copies the two sides into new datasets, except that training reads no audio, and so keeps the samples in which a
+held-out person is heard.
 
 Such a skip list maps a dataset's checksum, and then the number of a block, to space-separated sample ids. The checksum
 changes when the dataset grows or loses footage, and ``record.continues`` has the earlier ones. A sample with

@@ -172,6 +172,49 @@ def test_a_stream_ignores_a_users_own_columns_with_the_names_of_turns_and_words(
     assert [meta[key] for meta in metas for key in SPEECH_KEYS] == [""] * 20
 
 
+@pytest.mark.parametrize("cells", [["left", "3", "[1]", '[["a","b"]]', None], [0.5, 1.0, 2.0, 3.0, None]])
+def test_sql_and_exports_ignore_a_users_own_column_turns(conversation, cells):
+    dataset, out, ids = conversation
+    set_columns(dataset, turns=cells)
+    assert faceloom.open(dataset).sql("SELECT count(turns) AS n FROM ledger")["n"].to_pylist() == [4]
+    assert not len(faceloom.open(dataset).sql("SELECT * FROM turns"))
+    packed_exports.export(dataset, out, frames=9)
+    assert read_column(out, "speech_role") == dict.fromkeys(ids, "")
+
+
+def test_a_users_own_column_frames_does_not_change_the_length_of_a_mask(conversation):
+    dataset, _, _ = conversation
+    set_columns(dataset, frames=[100.0] * 5)
+    sample = faceloom.open(dataset).torch(["speaking_mask", "frames"])[0]
+    assert (sample["speaking_mask"].shape, sample["frames"]) == ((49,), 100)
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"turns": [SPEAKS, LISTENS, '[[-0.6,0,"listening"],[0,4,"speaking"],[4,4.6,"listening"]]', LISTENS, SPEAKS]},
+        {"turns": [None, '[[-0.6,4.5,"speaking"],[4.5,8.6,"listening"]]', None, None, None]},  # in the longer window
+        {"speaker_listening_s": [0.0, 3.0, 0.4, 3.0, 0.0]},
+    ],
+)
+def test_no_training_clip_has_the_voice_of_a_held_out_person(tmp_path, footage, columns):
+    """Anna listens to Bob in their video, and to a stranger in another. Only Bob fits into the fraction."""
+    samples = [Sample("a", 0, person="bob"), Sample("a", 4.25), Sample("a", 8.5), Sample("b"), Sample("c")]
+    dataset = speaking(tmp_path, footage, samples)
+    bob, _, *others = (sample.id for sample in samples)
+    set_columns(dataset, **columns)
+
+    def read_ids(folder):
+        return set(faceloom.open(folder).samples(["clip_id"])["clip_id"].to_pylist())
+
+    packed_exports.export(dataset, tmp_path / "out", frames=9, hold_out_people=0.2)
+    assert (read_ids(tmp_path / "out"), read_ids(tmp_path / "out/validation")) == (set(others), {bob})
+
+    packed = repack(dataset, tmp_path / "pack", 9, hold_out_people=0.2)
+    assert (read_ids(tmp_path / "pack"), read_ids(packed.held_out.path)) == (set(others), {bob})
+    assert "1 sample in which a held-out person may be heard" in " ".join(packed.notes)
+
+
 def test_an_export_that_began_without_speech_keeps_its_keys_and_reads_as_unknown(conversation):
     dataset, out, ids = conversation
     store_record(out, prepare(dataset, out, "webdataset", ExportOptions(9)).record.model_copy(update={"speech": False}))
