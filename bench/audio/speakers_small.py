@@ -48,4 +48,4 @@ def shrunk(path: Path, video: Video, face_px: float) -> Video:
         record = track_face_in_frames(
             frames, video.times_s, fps, cast, finder, canonical, (width, height), config, True
         ).record
-    return replace(video, lips=lip_shape(metric_landmarks(record.points, width, height, canonical).points))
+    return replace(video, mouths=lip_shape(metric_landmarks(record.points, width, height, canonical).points))

@@ -26,9 +26,10 @@ from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import scan_census_frames
 from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.analysis.track import track_face_in_frames
-from faceloom.curation.audio.lip_sync import IN_SYNC_MS, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.lip_sync import IN_SYNC_MS, LipSync, lip_features, sound_features
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.sync_fit import SpeechRecording, fit, speech_in_steps
+from faceloom.curation.audio.sync_network import mouth_shape
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import find_cast
 from faceloom.curation.config import CurationConfig
@@ -50,13 +51,18 @@ STRANGERS = 20  # other sounds that each window is compared with
 
 @dataclass(frozen=True, eq=False)
 class Video:
-    """The lips ``[T, 3]`` at ``times_s[T]``, and the sound from the first of these times on."""
+    """The mouth's shapes ``[T, M]`` at ``times_s[T]``, and the sound from the first of these times on."""
 
     name: str
-    lips: np.ndarray
+    mouths: np.ndarray
     times_s: np.ndarray
     sound: np.ndarray
     speech: np.ndarray
+
+    @property
+    def lips(self) -> np.ndarray:
+        """The values of ``lip_shape``, ``[T, 3]``."""
+        return self.mouths[:, :3]
 
     def talk(self, start_s: float = 0.0, length_s: float | None = None, delay_ms: float = 0.0) -> SpeechRecording:
         """A part of the video, with lips that come later than they did by ``delay_ms``."""
@@ -104,9 +110,23 @@ def main() -> None:
         store_version("lip_sync", lambda path: path.write_text(text), args.videos, args.sources, networks)
 
 
-def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
+def load_videos(folder: Path, cache: Path | None, fps: int) -> Iterator[Video]:
+    """Yield the videos of a folder, tracked at up to ``fps``. They come from the cache if they are there."""
+    for path in sorted(folder.iterdir()):
+        file = cache and cache / f"{path.name}.{fps}.npz"
+        if file and file.exists():
+            yield Video(path.name, **np.load(file))
+            continue
+        for video in read([path], fps=fps):
+            if file:
+                file.parent.mkdir(parents=True, exist_ok=True)
+                np.savez(file, mouths=video.mouths, times_s=video.times_s, sound=video.sound, speech=video.speech)
+            yield video
+
+
+def read(paths: Sequence[Path], *, mute_too: bool = False, fps: int = 12) -> Iterator[Video]:
     """Follow the face in each video as curation does, and say what lips and sound cost."""
-    config = CurationConfig()
+    config = CurationConfig.model_validate({"video": {"fps": fps}})
     task_file = model_path("face_landmarker", "bench.sync")
     finder, canonical = FaceFinder(task_file, config.census), read_geometry(task_file)
     speech = SpeechFinder(model_path(SPEECH_FILE, "bench.sync"))
@@ -128,7 +148,7 @@ def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
         sound = read_sound(str(path), start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
         if sound is None and mute_too:
             sound = np.zeros((1, round((stop_s - start_s) * SOUND_RATE)), np.float32)
-        lips = lip_shape(metric_landmarks(track.record.points, *size, canonical).points)
+        lips = mouth_shape(metric_landmarks(track.record.points, *size, canonical).points)
         if sound is None or np.isfinite(lips).all(axis=1).mean() < LEAST_FOUND:
             print(f"{path.name}: no sound, or the face is lost too often; left out")
             continue

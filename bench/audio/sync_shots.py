@@ -1,20 +1,19 @@
 """Whether the correction of the lip sync helps or harms short shots, alone and within their videos.
 
-    python -m bench.sync_shots FOLDER [--cache FOLDER]
+    python -m bench.sync_shots FOLDER [--cache FOLDER] [--fps 25]
 
 Each video in the folder should show a different person talking, in one recording. It is tracked once and divided into
 shots of 3 to 6 s, of which those with speech at least half of the time are counted. Offsets, splices and dubbing are
-made from the audio. Each case is decided as in a build, and for comparison by the best delay of each shot on its own,
-which is how 0.8.0 decided.
+made from the audio. Each case is decided as in a build, and for comparison by the linear model's best delay for each
+shot on its own, which is how 0.8.0 decided.
 
 Published footage is often out of sync, so a video's true offset is taken to be the best delay of the whole video, by
-the scores of :meth:`LipSync.scores`. The decision uses the same projections, so a bias that they have for a speaker goes
-unnoticed. A video is left out if its halves disagree by more than 40 ms, because its offset is then unknown. Only the
-rows on rejected voices count all videos.
+the linear model at 25 frames per second, which the decision does not use. A video is left out if its halves disagree by
+more than 40 ms, because its offset is then unknown. Only the rows on rejected voices count all videos.
 """
 
 import argparse
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -22,15 +21,18 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from bench.audio.sync import Video, read
+from bench.audio.sync import Video, load_videos
+from bench.fitting.refitting import choose_newest
 from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, lip_features, sound_features
 from faceloom.curation.audio.recording_sync import SyncEvidence, decide_sync, measure_evidence
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH
+from faceloom.curation.audio.sync_network import SyncNetwork
 from faceloom.curation.config import DEFAULT_SOUND
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.sound_limits import AUDIO_LIMITS
 
-MODEL = LipSync.read()
+LINEAR_MODEL = LipSync.read()
+NETWORK = SyncNetwork.read(choose_newest().sync_network)
 SOUND = SoundConfig.model_validate(DEFAULT_SOUND)
 FRAME_MS = 40
 MIN_VIDEO_SPEECH_S = 15
@@ -61,12 +63,12 @@ class Shot:
         """The lip shapes, and their times from the start of the video."""
         times_s = self.video.times_s - self.video.times_s[0]
         is_inside = (self.start_s <= times_s) & (times_s < self.stop_s)
-        return self.video.lips[is_inside], times_s[is_inside]
+        return self.video.mouths[is_inside], times_s[is_inside]
 
     @cached_property
     def evidence(self) -> SyncEvidence:
         """What a build stores for the shot."""
-        return measure_evidence(MODEL, *self.lips, self.audio)
+        return measure_evidence(NETWORK, *self.lips, self.audio)
 
     @cached_property
     def features(self) -> tuple[np.ndarray, np.ndarray]:
@@ -87,7 +89,7 @@ def decide_pooled(shots: Sequence[Shot]) -> list[tuple[float, float]]:
 
 def decide_each(shots: Sequence[Shot]) -> list[tuple[float, float]]:
     """Decide for each shot on its own, with the thresholds of 0.8.0."""
-    delays = [MODEL.delay(*shot.features) for shot in shots]
+    delays = [LINEAR_MODEL.delay(*shot.features) for shot in shots]
     return [(ms * (gain >= 0.2 and abs(ms) > (80 if gain >= 0.3 else 120)), gain) for ms, gain in delays]
 
 
@@ -96,29 +98,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--cache", type=Path, help="folder in which the tracked videos are kept for the next run")
+    parser.add_argument("--fps", type=int, default=25, help="frames per second to analyse (default: %(default)s)")
     args = parser.parse_args()
     cv2.setNumThreads(1)
 
-    cases = make_cases([*load_videos(args.folder, args.cache)])
+    offsets_ms = {video.name: find_published_offset_ms(video) for video in load_videos(args.folder, args.cache, 25)}
+    cases = make_cases([*load_videos(args.folder, args.cache, args.fps)], offsets_ms)
     columns = [dict(score(cases, method)) for method in (decide_each, decide_pooled)]
     print(f"{'':<62}{'each shot':>20}{'pooled':>20}")
     for label in columns[0]:
         cells = (f"{sum(row := column[label])}/{len(row)} {np.mean(row or [0]):6.1%}" for column in columns)
         print(f"{label:<62}" + "".join(f"{cell:>20}" for cell in cells))
-
-
-def load_videos(folder: Path, cache: Path | None) -> Iterator[Video]:
-    """Yield the tracked videos of a folder, from the cache if they are there."""
-    for path in sorted(folder.iterdir()):
-        file = cache and cache / f"{path.name}.npz"
-        if file and file.exists():
-            yield Video(path.name, **np.load(file))
-            continue
-        for video in read([path]):
-            if file:
-                file.parent.mkdir(parents=True, exist_ok=True)
-                np.savez(file, lips=video.lips, times_s=video.times_s, sound=video.sound, speech=video.speech)
-            yield video
 
 
 def cut_shot(video: Video, start_s: float, stop_s: float, published_ms: float, added_ms: float = 0.0) -> Shot:
@@ -133,20 +123,20 @@ def find_published_offset_ms(video: Video) -> float:
     length_s = len(video.sound) / SOUND_RATE
     spans_s = (0, length_s), (0, length_s / 2), (length_s / 2, length_s)
     whole, first, second = (
-        (MODEL.scores(*cut_shot(video, *span_s, 0).features).argmax() - MAX_STEPS) * 1000 / STEPS_PER_S
+        (LINEAR_MODEL.scores(*cut_shot(video, *span_s, 0).features).argmax() - MAX_STEPS) * 1000 / STEPS_PER_S
         for span_s in spans_s
     )
     return float(whole) if abs(first - second) <= 40 else np.nan
 
 
-def make_cases(videos: Sequence[Video]) -> dict[str, list[list[Shot]]]:
-    """Return the videos of each case, as lists of shots."""
+def make_cases(videos: Sequence[Video], offsets_ms: Mapping[str, float]) -> dict[str, list[list[Shot]]]:
+    """Return the videos of each case, as lists of shots. ``offsets_ms`` has each video's published offset by its name."""
     random = np.random.default_rng(0)
     published = []
     for video in videos:
         # A shot begins at an analysed frame, as it does in a build.
         times_s = video.times_s - video.times_s[0]
-        offset_ms = find_published_offset_ms(video)
+        offset_ms = offsets_ms.get(video.name, np.nan)
         shots = []
         start_s = 0.0
         while (wanted_s := start_s + random.uniform(3, 5.9)) < times_s[-1]:

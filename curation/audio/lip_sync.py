@@ -4,6 +4,9 @@ Both signals are turned into features at 50 *steps* per second. A :class:`LipSyn
 them linearly to a few pairs of values that are correlated while a person speaks. Each possible delay is then scored by
 the log-likelihood ratio of "correlated" against "independent". :mod:`faceloom.curation.audio.sync_fit` fits the
 projections.
+
+This model finds who speaks when. The sync of a video is decided with the more accurate ``sync_network.py``, unless the user
+has a fit of their own.
 """
 
 import json
@@ -70,6 +73,23 @@ class Delay(NamedTuple):
     gain: float
 
 
+class SyncEmbeddings(NamedTuple):
+    """Values for N steps of lips and audio that agree where the two are in sync. Their power is about 1 while they vary,
+    and 0 for still lips or silence.
+
+    Attributes:
+        lips: ``[N, K]``.
+        audio: ``[N, K]``.
+        match_scale: The weight of each of the K products, with which ordinary speech has a mean match of about 2.
+        precision: How much a second of these values says, relative to a second of those of a :class:`LipSync`.
+    """
+
+    lips: np.ndarray
+    audio: np.ndarray
+    match_scale: np.ndarray
+    precision: float = 1.0
+
+
 @dataclass(frozen=True, eq=False)
 class LipSync:
     """Linear projections of lip features and audio features to K correlated pairs of values.
@@ -123,6 +143,18 @@ class LipSync:
         """A hash of the projections and their correlations."""
         return fingerprint(lips=self.lips.tolist(), sound=self.sound.tolist(), correlations=self.correlations.tolist())
 
+    def embed(self, mouths: np.ndarray, times_s: np.ndarray, audio: np.ndarray) -> SyncEmbeddings:
+        """Project a face's lips and the audio.
+
+        Args:
+            mouths: Shapes that begin with the values of :func:`lip_shape`, ``[T, M]``; NaN where the face is lost.
+            times_s: The time of each shape, ``[T]``.
+            audio: Mono audio at 16 kHz from the first of these times on, ``[N]``.
+        """
+        audio_values = normalise_locally(sound_features(audio) @ self.sound)
+        lip_values = normalise_locally(lip_features(mouths, times_s, times_s[0], len(audio_values)) @ self.lips)
+        return SyncEmbeddings(lip_values, audio_values, self.correlations / (1 - self.correlations**2))
+
     def scores(self, lips: np.ndarray, sound: np.ndarray) -> np.ndarray:
         """Score each delay by how much better it explains lips and audio than if they were independent.
 
@@ -173,14 +205,16 @@ def lip_features(shape: np.ndarray, times_s: np.ndarray, start_s: float, steps: 
     """Return the lip features for :class:`LipSync`, ``[steps, L]``: standardised lip shapes with their temporal context.
 
     Args:
-        shape: The result of :func:`lip_shape`, ``[T, 3]``; NaN where there is no face.
+        shape: The result of :func:`lip_shape`, ``[T, 3]``; NaN where there is no face. Further columns are ignored.
         times_s: The time of each shape, ``[T]``.
         start_s: The time of the first step.
         steps: The number of steps.
     """
     has_face = np.isfinite(shape).all(axis=1)
     step_times_s = start_s + np.arange(steps) / STEPS_PER_S
-    resampled = np.stack([np.interp(step_times_s, times_s[has_face], column[has_face]) for column in shape.T], axis=1)
+    resampled = np.stack(
+        [np.interp(step_times_s, times_s[has_face], column[has_face]) for column in shape.T[:3]], axis=1
+    )
     return _stack_context(
         (resampled - resampled.mean(axis=0)) / np.maximum(resampled.std(axis=0), _MIN_LIP_STD_CM), _LIP_CONTEXT_STEPS
     )
@@ -208,17 +242,21 @@ def sound_features(sound: np.ndarray) -> np.ndarray:
     Args:
         sound: Mono audio at 16 kHz, ``[N]``.
     """
-    hop = SOUND_RATE // STEPS_PER_S
-    padded = np.pad(sound, _WINDOW_SAMPLES // 2)  # Centre the first window on the first sample.
-    windows = np.lib.stride_tricks.sliding_window_view(padded, _WINDOW_SAMPLES)[::hop]
-    power = np.abs(np.fft.rfft(windows * np.hanning(_WINDOW_SAMPLES), _FFT_SIZE)) ** 2
-    bands = np.log(power @ _make_mel_filters() + 1e-10)
+    bands = np.log(compute_mel_power(sound, STEPS_PER_S, 2 * _NUM_BANDS) + 1e-10)
     bands = np.maximum(bands, bands.max() - _LOG_POWER_RANGE)
 
     # There are twice as many filters as bands, so average each two neighbours.
     bands = bands.reshape(len(bands), _NUM_BANDS, 2).mean(axis=2)
     bands -= bands.mean(axis=0)
     return _stack_context(bands / max(float(bands.std()), _MIN_LOG_POWER_STD), _AUDIO_CONTEXT_STEPS)
+
+
+def compute_mel_power(sound: np.ndarray, spectra_per_s: int, num_filters: int) -> np.ndarray:
+    """Return the power of mono audio at 16 kHz in mel bands, ``[spectra, num_filters]``."""
+    padded = np.pad(sound, _WINDOW_SAMPLES // 2)  # Centre the first window on the first sample.
+    windows = np.lib.stride_tricks.sliding_window_view(padded, _WINDOW_SAMPLES)[:: SOUND_RATE // spectra_per_s]
+    power = np.abs(np.fft.rfft(windows * np.hanning(_WINDOW_SAMPLES), _FFT_SIZE)) ** 2
+    return np.asarray(power @ _make_mel_filters(num_filters))
 
 
 def normalise_locally(values: np.ndarray) -> np.ndarray:
@@ -237,10 +275,10 @@ def compute_running_mean(values: np.ndarray, radius: int) -> np.ndarray:
     return np.asarray(np.lib.stride_tricks.sliding_window_view(padded, 2 * radius + 1, axis=-1).mean(axis=-1))
 
 
-def _make_mel_filters() -> np.ndarray:
-    """Return triangular filters that are evenly spaced on the mel scale, ``[frequencies, 2 * _NUM_BANDS]``."""
+def _make_mel_filters(num_filters: int) -> np.ndarray:
+    """Return triangular filters that are evenly spaced on the mel scale, ``[frequencies, num_filters]``."""
     low_mel, high_mel = (2595 * np.log10(1 + hz / 700) for hz in (_LOWEST_HZ, _HIGHEST_HZ))
-    edges_hz = 700 * (10 ** (np.linspace(low_mel, high_mel, 2 * _NUM_BANDS + 2) / 2595) - 1)
+    edges_hz = 700 * (10 ** (np.linspace(low_mel, high_mel, num_filters + 2) / 2595) - 1)
     hz = np.fft.rfftfreq(_FFT_SIZE, 1 / SOUND_RATE)[:, None]
     rising = (hz - edges_hz[:-2]) / (edges_hz[1:-1] - edges_hz[:-2])
     falling = (edges_hz[2:] - hz) / (edges_hz[2:] - edges_hz[1:-1])

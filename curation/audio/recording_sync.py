@@ -20,17 +20,15 @@ from itertools import pairwise
 
 import numpy as np
 
-from faceloom.curation.audio.lip_sync import (
-    MAX_STEPS,
-    STEPS_PER_S,
-    LipSync,
-    compute_running_mean,
-    lip_features,
-    normalise_locally,
-    sound_features,
-)
+from faceloom.curation.audio.lip_sync import MAX_STEPS, STEPS_PER_S, LipSync, compute_running_mean
 from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.sync_network import SyncNetwork
 
+type SyncModel = SyncNetwork | LipSync
+"""What compares lips with audio: Faceloom's own network, or a linear fit to the user's footage."""
+
+USUAL_LEVEL = 2.0
+"""The mean match of ordinary speech at its true delay."""
 MIN_SHOT_S = 2 * MAX_STEPS / STEPS_PER_S
 """The shortest time over which lips and audio can be compared."""
 
@@ -40,13 +38,15 @@ _LEVELS = np.array([0.0, 1.0, 1.7, 2.4])
 _LEVEL_PRIOR = np.array([0.05, 0.24, 0.33, 0.38])
 _GAIN_PER_LEVEL = 0.3
 """Converts a level to the scale of ``sync_gain``, on which ordinary speech scores about 0.5."""
-_CREDIT_S = 0.4
-"""Each video is credited with this much ordinary speech, because real speakers too may match poorly for a few seconds."""
 _USUAL_OFFSET_MS = 80.0
 """The standard deviation of the offsets of ordinary web videos."""
 _ODD_OFFSET_PROBABILITY = 0.05
 """The probability that a recording's offset is not a usual one, and may be anything."""
-_MATCH_VARIANCE = 0.9
+_USUAL_OFFSETS = np.exp(-((_DELAYS_MS / _USUAL_OFFSET_MS) ** 2) / 2)
+_ODD_OFFSETS = np.full(len(_DELAYS_MS), _ODD_OFFSET_PROBABILITY / len(_DELAYS_MS))
+DELAY_PRIOR = (1 - _ODD_OFFSET_PROBABILITY) * _USUAL_OFFSETS / _USUAL_OFFSETS.sum() + _ODD_OFFSETS
+"""The probability of each delay, before any evidence."""
+MATCH_VARIANCE = 0.9
 """The assumed variance of the mean match over one second."""
 _OTHER_VOICE_PROBABILITY = 0.07
 """The probability that a voice does not belong to the moving lips, in a recording that is not dubbed."""
@@ -70,6 +70,8 @@ class SyncEvidence:
         matches: The local correlation at each of D delays, summed over the seconds of each section, float32
             ``[N, D]``.
         weights_s: For how long the lips move and the audio varies in each section, ``[N]``.
+
+    Both count each second as often as the model's ``precision`` says.
     """
 
     times_s: np.ndarray
@@ -113,39 +115,38 @@ class SyncDecision:
         return float(gains.mean()) if len(gains) else None
 
 
-def measure_evidence(model: LipSync, lips: np.ndarray, times_s: np.ndarray, audio: np.ndarray) -> SyncEvidence:
+def measure_evidence(model: SyncModel, lips: np.ndarray, times_s: np.ndarray, audio: np.ndarray) -> SyncEvidence:
     """Compare the lips in one shot with its audio. The result is empty for a shot below :data:`MIN_SHOT_S`.
 
     Args:
-        lips: The result of ``lip_shape``, ``[T, 3]``; NaN where the face is lost.
+        lips: The result of ``mouth_shape``, ``[T, M]``; NaN where the face is lost.
         times_s: The time of each shape, ``[T]``.
         audio: Mono audio at 16 kHz from the first of these times on, ``[N]``.
     """
     if len(audio) < MIN_SHOT_S * SOUND_RATE:
         return NO_EVIDENCE
-    audio_values = normalise_locally(sound_features(audio) @ model.sound)
-    num_steps = len(audio_values)
+    embeddings = model.embed(lips, times_s, audio)
+    num_steps = len(embeddings.audio)
     step_times_s = times_s[0] + np.arange(num_steps) / STEPS_PER_S
     face_times_s = times_s[np.isfinite(lips).all(axis=1)]
     is_known = np.searchsorted(face_times_s, step_times_s + _MAX_FACE_DISTANCE_S) > np.searchsorted(
         face_times_s, step_times_s - _MAX_FACE_DISTANCE_S
     )
-    lip_values = normalise_locally(lip_features(lips, times_s, times_s[0], num_steps) @ model.lips) * is_known[:, None]
-
-    # Normalised features have a power of about 1 while they vary, and of 0 for still lips or silence.
+    lip_values = embeddings.lips * is_known[:, None]
     lip_power, audio_power = (
-        compute_running_mean((values**2).mean(axis=1), STEPS_PER_S // 2) for values in (lip_values, audio_values)
+        compute_running_mean((values**2).mean(axis=1), STEPS_PER_S // 2) for values in (lip_values, embeddings.audio)
     )
-    weighted_audio = audio_values * model.correlations / (1 - model.correlations**2)
+    weighted_audio = embeddings.audio * embeddings.match_scale
     padded_lips = np.pad(lip_values, ((MAX_STEPS, MAX_STEPS), (0, 0)))
     delayed_lips = np.lib.stride_tricks.sliding_window_view(padded_lips, len(_DELAYS_MS), axis=0)
     matches = np.einsum("nkd,nk->nd", delayed_lips, weighted_audio)
 
     edges = np.linspace(0, num_steps, round(num_steps / STEPS_PER_S) + 1).astype(int)
+    step_s = embeddings.precision / STEPS_PER_S
     return SyncEvidence(
         step_times_s[(edges[:-1] + edges[1:]) // 2],
-        (np.add.reduceat(matches, edges[:-1]) / STEPS_PER_S).astype(np.float32),
-        np.add.reduceat(lip_power * audio_power, edges[:-1]) / STEPS_PER_S,
+        (np.add.reduceat(matches, edges[:-1]) * step_s).astype(np.float32),
+        np.add.reduceat(lip_power * audio_power, edges[:-1]) * step_s,
     )
 
 
@@ -159,7 +160,6 @@ def decide_sync(shots: Sequence[SyncEvidence]) -> list[SyncDecision]:
     posterior = _compute_posterior(matches, weights_s, np.isin(np.arange(len(matches)), shot_starts))
     offsets_ms = _choose_offsets(posterior.sum(axis=(1, 2)))
     levels = posterior[:, 1].sum(axis=2) @ _LEVELS
-    levels += (_LEVEL_PRIOR @ _LEVELS - levels) * _CREDIT_S / (_CREDIT_S + weights_s.sum())
     # The gains become part of cache keys, which must not depend on the processor's rounding.
     gains = (levels * _GAIN_PER_LEVEL).round(3)
     return [
@@ -175,17 +175,14 @@ def _compute_posterior(matches: np.ndarray, weights_s: np.ndarray, follows_cut: 
         The probability of each state, ``[N, 2, L, D]``. The axes after the first are whether the voice belongs to the
         lips, the level and the delay.
     """
-    usual_offsets = np.exp(-((_DELAYS_MS / _USUAL_OFFSET_MS) ** 2) / 2)
-    delay_prior = (1 - _ODD_OFFSET_PROBABILITY) * usual_offsets / usual_offsets.sum()
-    delay_prior += _ODD_OFFSET_PROBABILITY / len(_DELAYS_MS)
-    recording_prior = np.outer(_LEVEL_PRIOR, delay_prior)
+    recording_prior = np.outer(_LEVEL_PRIOR, DELAY_PRIOR)
     voice_prior = np.array([_OTHER_VOICE_PROBABILITY, 1 - _OTHER_VOICE_PROBABILITY])[:, None, None]
     prior = voice_prior * recording_prior
 
     # A match is Gaussian, with the mean 0 for another voice.
     means = np.stack([np.zeros_like(_LEVELS), _LEVELS])[:, :, None]
     likelihoods = np.exp(
-        (means * matches[:, None, None, :] - means**2 / 2 * weights_s[:, None, None, None]) / _MATCH_VARIANCE
+        (means * matches[:, None, None, :] - means**2 / 2 * weights_s[:, None, None, None]) / MATCH_VARIANCE
     )
 
     def advance(belief: np.ndarray, is_cut: bool) -> np.ndarray:

@@ -102,8 +102,8 @@ class LipTrack(NamedTuple):
 
     Attributes:
         times_s: The time of each frame, ``[T]``.
-        shape: The result of ``lip_shape``, ``[T, 3]`` in cm, with the gap between the lips first; NaN where the face is
-            lost.
+        shape: The result of ``lip_shape`` or ``mouth_shape``, ``[T, M]`` in cm, with the gap between the lips first; NaN
+            where the face is lost.
     """
 
     times_s: np.ndarray

@@ -19,11 +19,13 @@ from faceloom.curation.audio.recording_sync import (
     NO_EVIDENCE,
     SyncDecision,
     SyncEvidence,
+    SyncModel,
     decide_sync,
     measure_evidence,
 )
 from faceloom.curation.audio.roles import TURNS_REVISION, is_silent_or_listening
 from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.sync_network import SyncNetwork
 from faceloom.curation.measure.base import Limit
 from faceloom.curation.measure.packaged import PackagedMeasure
 from faceloom.curation.measure.speaker import measure_speaker_role
@@ -31,6 +33,7 @@ from faceloom.curation.measure.turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.weights.models import file_sha256, model_path, user_path
+from faceloom.weights.own import WeightsConfig
 
 if TYPE_CHECKING:
     from faceloom.curation.audio.syncnet import SyncNet
@@ -166,7 +169,8 @@ class SoundConfig(PackagedMeasure):
         """
         turns_revision = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
-            return [*super().weight_hashes(), self.read_fit().fingerprint, *turns_revision]
+            fit = LipSync.read(self.sync_fit, self.weight_versions.lip_sync)
+            return [*super().weight_hashes(), fit.fingerprint, *turns_revision]
         from faceloom.curation.audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
@@ -223,10 +227,6 @@ class SoundConfig(PackagedMeasure):
         max_unfixed_ms = min(_NOTICEABLE_OFFSET_MS, self.max_unfixed_ms or _NOTICEABLE_OFFSET_MS)
         return offset_ms if self.fix_sync and offset_ms is not None and abs(offset_ms) > max_unfixed_ms else 0.0
 
-    def read_fit(self) -> LipSync:
-        """Load the lip-sync model from ``sync_fit``, or else Faceloom's own."""
-        return LipSync.read(self.sync_fit, self.weight_versions.lip_sync)
-
     @model_validator(mode="before")
     @classmethod
     def _enable_if_needed(cls, data: Any) -> Any:
@@ -256,7 +256,7 @@ class SoundTools:
     """The models that a worker keeps loaded to measure speech and lip sync."""
 
     speech: SpeechFinder
-    sync: LipSync
+    sync: SyncModel
     syncnet: "SyncNet | None" = None
     """If present, SyncNet compares lips and audio in place of ``sync``."""
 
@@ -270,7 +270,8 @@ class SoundTools:
             from faceloom.curation.audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
-        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet)
+        speech = SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY))
+        return cls(speech, load_sync_model(config, config.weight_versions), syncnet)
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
@@ -320,7 +321,12 @@ def _measure_turn(window: SourceWindow, tools: SoundTools, version: int) -> dict
     )
 
 
-def measure_shot_sync(shot: Shot, model: LipSync) -> SyncEvidence:
+def load_sync_model(config: SoundConfig, versions: WeightsConfig) -> SyncModel:
+    """Load the model that decides the lip sync: the user's ``sync_fit``, or else Faceloom's own network."""
+    return LipSync.read(config.sync_fit) if config.sync_fit else SyncNetwork.read(versions.sync_network)
+
+
+def measure_shot_sync(shot: Shot, model: SyncModel) -> SyncEvidence:
     """Compare the lips in a whole shot with its audio. The result is empty if no audio can be decoded."""
     import av
 
@@ -336,7 +342,7 @@ def measure_shot_sync(shot: Shot, model: LipSync) -> SyncEvidence:
     return measure_evidence(model, measure_shot_lips(shot).shape, shot.times_s, audio[0])
 
 
-def _get_shot_sync(shot: Shot, model: LipSync) -> SyncDecision:
+def _get_shot_sync(shot: Shot, model: SyncModel) -> SyncDecision:
     """Return the sync that was decided for the video. A shot that is measured without its video is decided alone."""
     if shot.sync is None and "_sync" not in shot.memo:
         (shot.memo["_sync"],) = decide_sync([measure_shot_sync(shot, model)])
@@ -355,7 +361,7 @@ class _ShotActivity:
     """The lip motion and the speech in a shot that has audio.
 
     Attributes:
-        lips: The lip shape in each analysed frame, ``[T, 3]``; NaN where the face was lost.
+        lips: The lip shape in each analysed frame, ``[T, M]``; NaN where the face was lost.
         speech: Whether each audio frame of 32 ms has speech, bool ``[N]``.
         still: Whether the lips are still during each audio frame, bool ``[N]``.
     """

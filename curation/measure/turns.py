@@ -8,8 +8,9 @@ import math
 
 import numpy as np
 
-from faceloom.curation.audio.lip_sync import LipSync, lip_shape
+from faceloom.curation.audio.lip_sync import LipSync
 from faceloom.curation.audio.speech import SOUND_RATE, SpeechFinder
+from faceloom.curation.audio.sync_network import MOUTH_SIZE, mouth_shape
 from faceloom.curation.audio.turns import SpeakerTurns
 from faceloom.curation.audio.voices import LipTrack
 from faceloom.curation.measure.view import Shot, SourceWindow
@@ -63,17 +64,17 @@ def measure_shot_lips(shot: Shot) -> LipTrack:
     """Return the shape of the lips in each analysed frame of ``shot``, and the face's median height. The result is
     cached.
 
-    A shape is the gap between the lips, the width of the mouth, and the distance from nose to chin, in cm. It is NaN
-    where the face was lost. The height is in source px, and is infinite if the face was never found.
+    A shape is the result of ``mouth_shape``, which begins with the gap between the lips in cm. It is NaN where the
+    face was lost. The height is in source px, and is infinite if the face was never found.
     """
     from faceloom.curation.character.main_person import face_height_px
 
     if "_lips" not in shot.memo:
         record = shot.record
-        lip_shapes = np.full((len(record), 3), np.nan)
+        lip_shapes = np.full((len(record), MOUTH_SIZE), np.nan)
         for chunk in iter_frame_chunks(len(record)):  # Work in chunks, because an hour of all landmarks takes 250 MB.
             metric = metric_landmarks(record.points[chunk], record.width, record.height, shot.canonical)
-            lip_shapes[chunk] = lip_shape(metric.points)
+            lip_shapes[chunk] = mouth_shape(metric.points)
         face_heights_px = face_height_px(record.points, record.width, record.height)[record.found]
         shot.memo["_lips"] = LipTrack(
             shot.times_s, lip_shapes, float(np.median(face_heights_px)) if len(face_heights_px) else math.inf

@@ -255,7 +255,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db", "audio_replaced", "audio_moved_ms"}),
     ),
     Effect(
-        ("weights.lip_sync",),
+        ("weights.lip_sync", "weights.sync_network"),
         "measurement",
         "controls how the lips are compared with the audio",
         frozenset(SoundConfig.statistics),

@@ -102,6 +102,10 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             not (config.sound.measure or "speaker" in measures),
             "weights.lip_sync",
         ),
+        "without sound.measure, or with another sync model": (
+            not config.sound.measure or config.sound.syncnet or bool(config.sound.sync_fit),
+            "weights.sync_network",
+        ),
         **{
             f"without the {name} measure": (name not in measures, f"weights.{key}")
             for key, name in _MEASURE_BY_WEIGHTS.items()

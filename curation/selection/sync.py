@@ -13,11 +13,11 @@ import pyarrow as pa
 from faceloom.curation.analysis.face_tracks import AnalysedFaceTrack
 from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed
 from faceloom.curation.analysis.store.keys import hash_shot
-from faceloom.curation.audio.lip_sync import MAX_STEPS, LipSync
-from faceloom.curation.audio.recording_sync import MIN_SHOT_S, SyncDecision, SyncEvidence, decide_sync
+from faceloom.curation.audio.lip_sync import MAX_STEPS
+from faceloom.curation.audio.recording_sync import MIN_SHOT_S, SyncDecision, SyncEvidence, SyncModel, decide_sync
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.packaged import make_voice_key
-from faceloom.curation.measure.sound import measure_shot_sync
+from faceloom.curation.measure.sound import load_sync_model, measure_shot_sync
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.video.audio.voice_source import VoiceSource
@@ -103,9 +103,9 @@ class VideoSync:
                 yield evidence
 
     @cached_property
-    def _model(self) -> LipSync:
+    def _model(self) -> SyncModel:
         """The model that compares lips with audio."""
-        return LipSync.read(self._config.sound.sync_fit, self._config.weights.lip_sync)
+        return load_sync_model(self._config.sound, self._config.weights)
 
 
 def get_audio_delay_ms(window: Candidate, config: CurationConfig) -> float:

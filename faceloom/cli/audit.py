@@ -188,12 +188,13 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
         typer.echo(f"note: the fit is more reliable with at least {ENOUGH_S:.0f} s of speech")
 
     # `recovered_fraction` is the cross-validated fraction of artificial audio delays that the new fit recovers.
-    # `found_before` is that fraction for the built-in fit, on the same samples.
+    # `found_before` is that fraction for the built-in model, on the same samples.
     typer.echo(
         f"On held-out samples, it recovers {sync_fit.recovered_fraction:.0%} of artificial audio delays to within 80 ms; "
-        f"the built-in fit recovers {sync_fit.found_before:.0%}."
+        f"the built-in model recovers {sync_fit.found_before:.0%}."
     )
-    typer.echo(f"Use it with: faceloom curate --set sound.sync_fit={quote_path(out.absolute())}")
+    advice = "Use it" if sync_fit.recovered_fraction > sync_fit.found_before else "It is no better, but you can use it"
+    typer.echo(f"{advice} with: faceloom curate --set sound.sync_fit={quote_path(out.absolute())}")
 
 
 @commands.command(

@@ -200,9 +200,10 @@ class Mp4Writer:
         The packet must come from a file that was written with the same settings, because the encoder writes the header.
         """
         if not self._frames:
+            assert packet.stream is not None
             source = packet.stream.codec_context
             self.video.codec_context.height, self.video.codec_context.width = source.height, source.width
-        copy: av.Packet[av.VideoStream] = av.Packet(_to_annex_b(bytes(packet)))
+        copy = av.Packet(_to_annex_b(bytes(packet)))
         copy.stream = self.video
         for name in ("time_base", "pts", "dts", "duration", "is_keyframe"):
             setattr(copy, name, getattr(packet, name))

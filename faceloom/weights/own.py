@@ -42,6 +42,7 @@ WEIGHTS_KINDS = {
     "picture": WeightsKind(".safetensors", ("picture",)),
     "music": WeightsKind(".npz", ("acoustics",)),
     "lip_sync": WeightsKind(".json", ("sound", "speaker")),
+    "sync_network": WeightsKind(".npz", ("sound",)),
     "drawn_captions": WeightsKind(".npz"),
     "lips": WeightsKind(".tflite"),
 }
@@ -78,7 +79,9 @@ class WeightsConfig(Section):
     music: int = 1
     """Version of the bundled weights that detect music, for the measure ``acoustics``."""
     lip_sync: int = 1
-    """Version of the bundled weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
+    """Version of the bundled weights that find who speaks when, for ``sound`` and the measure ``speaker``."""
+    sync_network: int = 1
+    """Version of the bundled weights that measure lip sync, for ``sound``."""
     drawn_captions: int = 1
     """Version of the bundled text embeddings that a build uses to warn about drawn or animated faces."""
     lips: int = 1

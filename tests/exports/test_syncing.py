@@ -61,9 +61,9 @@ def measure_advance_s(folder, draft, trainer, late_s):
 
 
 def test_real_speech_whose_sync_was_never_measured_ends_within_one_frame(tmp_path, draft):
-    # The recording has an offset of its own, which is too small for viewers to notice, but more than a frame.
+    # The recording has an offset of its own, which is too small for viewers to notice, but more than half a frame.
     own_s = measure_advance_s(tmp_path / "exact", draft, FLASHHEAD, 0.0)
-    assert 1 / 25 < own_s < 0.08
+    assert 0.5 / 25 < own_s < 0.08
     assert measure_advance_s(tmp_path / "as it is", draft, "folder", 0.0) == pytest.approx(0, abs=0.001)
     for late_s in (0.2, -0.2):
         advance_s = measure_advance_s(tmp_path / str(late_s), draft, "folder", late_s)

@@ -41,7 +41,7 @@ def test_the_list_of_models_says_what_is_not_known():
     blocks = CliRunner().invoke(group, ["list"]).stdout.split("\n\n")
     told = {name: block for name in WEIGHTS_KINDS for block in blocks if block.startswith(f"weights.{name}, version 1")}
     unlicensed = {name for name in WEIGHTS_KINDS if "no known licence" in told[name]}
-    assert unlicensed == {"jumps", "laid_text", "patches", "covers", "company", "music"}
+    assert unlicensed == {"jumps", "laid_text", "patches", "covers", "company", "music", "sync_network"}
     assert "list of inputs: the frames" in told["covers"]
     rows = json.loads(CliRunner().invoke(group, ["list", "--json"]).stdout)
     assert len(next(row for row in rows if row["name"] == "weights.lip_sync")["inputs"]) == 30

@@ -8,13 +8,15 @@ import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import av
 import numpy as np
 
-from faceloom.curation.audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.lip_sync import MARK, LipSync, lip_features, sound_features
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.sync_fit import SpeechRecording, compute_recovered_fraction, fit, speech_in_steps
+from faceloom.curation.audio.sync_network import SyncNetwork, mouth_shape
 from faceloom.curation.samples import iter_kept_sample_ids
 from faceloom.curation.stored_settings import read_weight_versions
 from faceloom.errors import UserError
@@ -44,6 +46,15 @@ _MIN_SPEECH_FRACTION = 0.5
 """A sample is used only if at least this fraction of it has speech."""
 _NUM_FOLDS = 5
 """The number of folds for cross-validation."""
+_NETWORK_CORRELATION = 0.5
+"""About how strongly the built-in network's embeddings of lips and audio are correlated during speech."""
+
+
+class _Talk(NamedTuple):
+    """A talk as the input of a fit, and as the output of the built-in network."""
+
+    features: SpeechRecording
+    embeddings: SpeechRecording
 
 
 @dataclass(frozen=True)
@@ -88,10 +99,14 @@ def calibrate_sync(
     speech_finder = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))
 
+    network = SyncNetwork.read(read_weight_versions(DatasetRecord.load(dataset).config).sync_network)
+
     talks: list[SpeechRecording] = []
-    for num_seen, talk in enumerate(_iter_talks(dataset, speech_finder, canonical), 1):
+    embedded_talks: list[SpeechRecording] = []
+    for num_seen, talk in enumerate(_iter_talks(dataset, speech_finder, canonical, network), 1):
         if talk is not None:
-            talks.append(talk)
+            talks.append(talk.features)
+            embedded_talks.append(talk.embeddings)
         report(f"{num_seen} samples, {len(talks)} of them with speech")
         if len(talks) == _MAX_TALKS:
             break
@@ -107,8 +122,10 @@ def calibrate_sync(
     for fold in range(_NUM_FOLDS):
         fold_model = fit([talk for i, talk in enumerate(talks) if i % _NUM_FOLDS != fold])
         fold_accuracies.append(compute_recovered_fraction(fold_model, talks[fold::_NUM_FOLDS]))
-    version = read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
-    builtin_accuracy = compute_recovered_fraction(LipSync.read(version=version), talks)
+    # The network's embeddings are correlated pairs already, so they are scored like a fit's, but without a projection.
+    identity = np.eye(embedded_talks[0].lips.shape[1])
+    scorer = LipSync(identity, identity, np.full(len(identity), _NETWORK_CORRELATION))
+    builtin_accuracy = compute_recovered_fraction(scorer, embedded_talks)
 
     calibration = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(fold_accuracies)), builtin_accuracy)
     provenance = {"dataset": str(dataset), "samples": calibration.num_samples, "speech_s": round(speech_s)}
@@ -117,8 +134,8 @@ def calibrate_sync(
 
 
 def _iter_talks(
-    dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace
-) -> Iterator[SpeechRecording | None]:
+    dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace, network: SyncNetwork
+) -> Iterator[_Talk | None]:
     """Yield the features of each kept sample, or None for a sample that has no usable audio or too little speech."""
     samples = list(iter_kept_sample_ids(dataset, None))
     # The caller may stop early, and the dataset may be ordered by source, so visit it in evenly spaced passes.
@@ -133,14 +150,14 @@ def _iter_talks(
                 name: read_field(tar, index.entry(key, name))
                 for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
             }
-            yield _extract_talk(fields, speech_finder, canonical)
+            yield _extract_talk(fields, speech_finder, canonical, network)
     except (DamageError, LookupError, ValueError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
 
 
 def _extract_talk(
-    fields: dict[str, bytes], speech_finder: SpeechFinder, canonical: CanonicalFace
-) -> SpeechRecording | None:
+    fields: dict[str, bytes], speech_finder: SpeechFinder, canonical: CanonicalFace, network: SyncNetwork
+) -> _Talk | None:
     """Compute the lip and audio features of a sample, or return None if it has no usable audio or too little speech.
 
     Args:
@@ -168,8 +185,10 @@ def _extract_talk(
 
     points = dequantise(decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))[:num_valid_frames]
     width, height = meta["source_wh"]
-    lip_shapes = lip_shape(metric_landmarks(points, width, height, canonical).points)
+    mouths = mouth_shape(metric_landmarks(points, width, height, canonical).points)
     times_s = np.array(meta["pts_s"][:num_valid_frames])
-    return SpeechRecording(
-        lip_features(lip_shapes, times_s, times_s[0], len(audio_features)), audio_features, is_speech
+    embeddings = network.embed(mouths, times_s, audio[0])
+    return _Talk(
+        SpeechRecording(lip_features(mouths, times_s, times_s[0], len(audio_features)), audio_features, is_speech),
+        SpeechRecording(embeddings.lips, embeddings.audio, is_speech[: len(embeddings.audio)]),
     )

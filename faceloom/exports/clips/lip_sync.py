@@ -8,9 +8,9 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from faceloom.curation.audio.lip_sync import LipSync, lip_shape
 from faceloom.curation.audio.recording_sync import MIN_SHOT_S, decide_sync, measure_evidence
 from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.sync_network import SyncNetwork, mouth_shape
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.exports.clips.takes import ClipSpec, KeptSample
@@ -73,14 +73,14 @@ def find_audio_delay_ms(spec: ClipSpec, target: Target) -> int:
 
     canonical, lip_sync = _load_models()
     width, height = spec.meta["source_wh"]
-    shapes = lip_shape(metric_landmarks(dequantise(spec.landmarks), width, height, canonical).points)
+    shapes = mouth_shape(metric_landmarks(dequantise(spec.landmarks), width, height, canonical).points)
     (decision,) = decide_sync([measure_evidence(lip_sync, shapes, spec.landmarks_s, audio[0])])
     sound = SoundConfig(fix_sync=True, max_unfixed_ms=target.max_offset_ms)
     return round(sound.choose_delay_ms(decision.get_offset_ms()))
 
 
 @cache
-def _load_models() -> tuple[CanonicalFace, LipSync]:
+def _load_models() -> tuple[CanonicalFace, SyncNetwork]:
     """Load the canonical face and the lip-sync model, once per process."""
     canonical = read_geometry(bring_to_node(SYNC_MODELS)["face_landmarker"])
-    return canonical, LipSync.read(version=WeightsConfig().lip_sync)
+    return canonical, SyncNetwork.read(WeightsConfig().sync_network)
