@@ -14,7 +14,7 @@ import numpy as np
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.audio.sound import iter_padded_blocks, iter_track_blocks, list_audio_tracks
 from faceloom.video.config import SampleVideoConfig
-from faceloom.video.containers import open_footage
+from faceloom.video.containers import open_footage, open_stream
 from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
 
 _MAX_FAINT_AMPLITUDE = 0.01
@@ -51,7 +51,7 @@ def replace_sample_audio(video: bytes, fps: float, sound: np.ndarray | None, con
     buffer = io.BytesIO()
     blocks = iter(() if sound is None else (sound,))
     with (
-        av.open(io.BytesIO(video), "r", format="mp4") as source,
+        open_stream(io.BytesIO(video)) as source,
         Mp4Writer(buffer, fps, blocks, **config.writer_options) as writer,
     ):
         for packet in source.demux(source.streams.video[0]):
