@@ -7,6 +7,7 @@ It has one *tower* of residual convolutions over time for the mouth, and one for
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
+from pathlib import Path
 
 import numpy as np
 
@@ -70,10 +71,13 @@ class SyncNetwork:
     fingerprint: str = ""
 
     @classmethod
-    @cache
     def read(cls, version: int) -> "SyncNetwork":
         """Load a version of the weights ``sync_network``, once per process."""
-        path = locate_weights("sync_network", version)
+        return cls._read_file(locate_weights("sync_network", version))
+
+    @classmethod
+    @cache
+    def _read_file(cls, path: Path) -> "SyncNetwork":
         with np.load(path) as stored:
             return cls({name: tensor.astype(np.float32) for name, tensor in stored.items()}, file_sha256(path))
 
