@@ -34,6 +34,7 @@ from tests.reading.reviewed_build import ROOT
 from tests.review.serving import served
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person, undo
+from tests.splits.casts import sign
 from tests.stored_data.content import done
 from tests.takedown.datasets import take
 
@@ -141,7 +142,7 @@ EVENTS = st.one_of(
 def start(tmp_path_factory):
     """A sample of each source, and their ids."""
     scenes = [scene(source, Role(person)) for source, person in WHO.items()]
-    root = cast(tmp_path_factory.mktemp("start") / "set", *scenes)
+    root = sign(cast(tmp_path_factory.mktemp("start") / "set", *scenes), [ord(source[-1]) for source in WHO])
     ids = {rows[0].clip.source_key: rows[0].clip.clip_id for rows, _ in scenes}
     rows = [
         {"clip_id": ids[name], "part": list(WHO).index(name), "track": ids[name], "source_key": name, "footage": 0}
