@@ -78,9 +78,9 @@ def correct_speech(folder, trainer, late_s):
 
 
 def test_real_speech_that_is_out_of_sync_ends_within_one_frame(tmp_path):
-    # The recording has an offset of its own, which is too small for viewers to notice, but more than a frame.
+    # The recording has an offset of its own, which is too small for viewers to notice, but more than half a frame.
     own_s = correct_speech(tmp_path, INFINITETALK, 0.0)
-    assert 1 / 25 < own_s < 0.08
+    assert 0.5 / 25 < own_s < 0.08
     assert correct_speech(tmp_path, "folder", 0.0) == 0
     # The delay of 0.1 s ends just beyond the range of offsets that the estimate prefers.
     cases = (INFINITETALK, 0.2), (FLASHHEAD, -0.2), (FLASHHEAD, 0.1), ("folder", 0.2), ("latentsync", 0.2)

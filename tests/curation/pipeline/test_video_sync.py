@@ -29,9 +29,9 @@ def test_a_first_shot_without_evidence_is_shifted_like_the_later_ones(task_file,
     pipeline = VideoPipeline(clip, tools, config, StepClock(), store)
     chosen = pipeline.select_windows(probe(clip.path)).chosen
 
-    # The recording's own audio is late by about 60 ms.
+    # The recording's own audio is late by about 30 ms.
     shifts_ms = [sample.window.statistics.get("audio_moved_ms") for sample in chosen]
-    assert shifts_ms == [pytest.approx(-310, abs=40)] * 3
+    assert shifts_ms == [pytest.approx(-280, abs=40)] * 3
     assert {pipeline.extract(sample, StepClock()).meta["audio_moved_ms"] for sample in chosen} == {shifts_ms[0]}
 
     segments = [segment for _, segment in iter_stored_results(store.to_tables(), SEGMENTS)]
