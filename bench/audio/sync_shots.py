@@ -8,8 +8,9 @@ made from the audio. Each case is decided as in a build, and for comparison by t
 shot on its own, which is how 0.8.0 decided.
 
 Published footage is often out of sync, so a video's true offset is taken to be the best delay of the whole video, by
-the linear model at 25 frames per second, which the decision does not use. A video is left out if its halves disagree by
-more than 40 ms, because its offset is then unknown. Only the rows on rejected voices count all videos.
+the linear model at 25 frames per second. The network took its zero from that model, so a bias of both goes unnoticed. A
+video is left out if its halves disagree by more than 40 ms, because its offset is then unknown. Only the rows on
+rejected voices count all videos.
 """
 
 import argparse
@@ -34,6 +35,8 @@ from faceloom.curation.measure.sound_limits import AUDIO_LIMITS
 LINEAR_MODEL = LipSync.read()
 NETWORK = SyncNetwork.read(choose_newest().sync_network)
 SOUND = SoundConfig.model_validate(DEFAULT_SOUND)
+REFERENCE_FPS = 25
+"""The rate at which a video is tracked to find its true offset."""
 FRAME_MS = 40
 MIN_VIDEO_SPEECH_S = 15
 
@@ -102,8 +105,9 @@ def main() -> None:
     args = parser.parse_args()
     cv2.setNumThreads(1)
 
-    offsets_ms = {video.name: find_published_offset_ms(video) for video in load_videos(args.folder, args.cache, 25)}
-    cases = make_cases([*load_videos(args.folder, args.cache, args.fps)], offsets_ms)
+    videos_by_fps = {fps: [*load_videos(args.folder, args.cache, fps)] for fps in {REFERENCE_FPS, args.fps}}
+    offsets_ms = {video.name: find_published_offset_ms(video) for video in videos_by_fps[REFERENCE_FPS]}
+    cases = make_cases(videos_by_fps[args.fps], offsets_ms)
     columns = [dict(score(cases, method)) for method in (decide_each, decide_pooled)]
     print(f"{'':<62}{'each shot':>20}{'pooled':>20}")
     for label in columns[0]:
