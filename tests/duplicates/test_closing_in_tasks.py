@@ -37,7 +37,7 @@ def _cluster():
 
 
 def search_blocks(root, blocks, monkeypatch):
-    """Check a search of made-up tracks, of which a tenth are copies. Returns what it took."""
+    """Check a search of made-up tracks, of which a tenth are copies and a third have no samples. Returns what it took."""
     random, count, cost = np.random.default_rng(0), blocks * IN_BLOCK, Counter()
     faces, motion = np.zeros((count, 30), np.uint64), np.zeros((count, 30, 9), np.int8)
     _make_up(random, faces, motion)
@@ -45,6 +45,7 @@ def search_blocks(root, blocks, monkeypatch):
     rows = [
         dict.fromkeys(["dataset", "source_key", "clip_id"], str(at // 10))
         | {"part": at // IN_BLOCK, "looks": 30, "faces": faces[at].tobytes(), "motion": motion[at].tobytes()}
+        | {"samples": [str(at)] if at % 3 else []}
         for at in range(count)
     ]
     table = pa.Table.from_pylist(rows, tracks.SCHEMA)
@@ -67,8 +68,8 @@ def search_blocks(root, blocks, monkeypatch):
     shards = [SimpleNamespace(part=block, samples=IN_BLOCK) for block in range(blocks)]
     found = search.CopySearch(root, DatasetRecord.model_construct(shards=shards, config={})).find().alignments
     expected = find_alignments(tracks.join_signatures(table), np.arange(count) // 10, pairwise=True)
-    assert found.tolist() == list(map(list, expected))
-    assert len(found) > count // 15
+    assert found.tolist() == [list(pair) for pair in expected if rows[pair[0]]["samples"] or rows[pair[1]]["samples"]]
+    assert count // 15 < len(found) < len(expected)
     return cost
 
 
