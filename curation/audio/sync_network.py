@@ -78,7 +78,7 @@ class SyncNetwork:
     @classmethod
     @cache
     def _read_file(cls, path: Path) -> "SyncNetwork":
-        with np.load(path) as stored:
+        with np.load(path, allow_pickle=False) as stored:
             return cls({name: tensor.astype(np.float32) for name, tensor in stored.items()}, file_sha256(path))
 
     def embed(self, mouths: np.ndarray, times_s: np.ndarray, audio: np.ndarray) -> SyncEmbeddings:
