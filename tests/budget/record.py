@@ -40,7 +40,10 @@ def _compile_with_probes(root: Path, folder: Path) -> None:
     statements = []
     for parent, _, names in sorted(os.walk(root / "faceloom", followlinks=True)):
         for path in (Path(parent, name) for name in sorted(names) if name.endswith(".py")):
-            tree = ast.parse(path.read_bytes())
+            source = path.read_bytes()
+            if b"torch.compile(" in source:  # It cannot trace a probe.
+                continue
+            tree = ast.parse(source)
             _add_probes(tree, str(path.resolve().relative_to(root)), statements)
             compiled = Path(f"{folder}/code{path}")
             compiled.parent.mkdir(parents=True, exist_ok=True)
