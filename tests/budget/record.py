@@ -7,6 +7,7 @@ import ast
 import json
 import marshal
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -41,7 +42,7 @@ def _compile_with_probes(root: Path, folder: Path) -> None:
     for parent, _, names in sorted(os.walk(root / "faceloom", followlinks=True)):
         for path in (Path(parent, name) for name in sorted(names) if name.endswith(".py")):
             source = path.read_bytes()
-            if b"torch.compile(" in source:  # It cannot trace a probe.
+            if re.search(rb"(?<!\bre)\.compile\(", source):  # torch.compile cannot trace a probe.
                 continue
             tree = ast.parse(source)
             _add_probes(tree, str(path.resolve().relative_to(root)), statements)
