@@ -1,6 +1,7 @@
 """A loader that is stopped at any step and restored from its state continues as if it had not been stopped."""
 
 import copy
+from concurrent.futures import ThreadPoolExecutor
 from itertools import product
 
 import pytest
@@ -164,7 +165,10 @@ def test_lightning_resumes_from_any_step(tmp_path, num_workers):
             enable_checkpointing=bool(callbacks),
             callbacks=list(callbacks),
         )
-        trainer.fit(model := Model(), make_loader(num_workers), ckpt_path=checkpoint)
+        # On the main thread, Lightning resets every signal that a native library handles or ignores. That includes SIGPROF,
+        # which then ends the process without a message if another test has left a graph of MediaPipe open.
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(trainer.fit, model := Model(), make_loader(num_workers), ckpt_path=checkpoint).result()
         return model.batches
 
     batches = fit(
